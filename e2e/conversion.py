@@ -4,10 +4,10 @@
     python3 e2e/conversion.py OLD NEW [--mb 400] [--kills 4]
 
 OLD is the binary of release 0.5.0, and NEW a later one. OLD fills one node with values of all sizes, in small files.
-While a client keeps writing, the node is upgraded with the level held, overwritten, rolled back, overwritten, and
-upgraded again. Then the level is released, and the node is killed several times while it converts. It has to keep its
-progress, stay far below the space of a second copy, and have every acknowledged value after each step. In the end OLD
-has to refuse the directory, and leave it usable. Needs nothing but Python.
+While a client keeps writing, the node is upgraded with the level held, where it must not serve, rolled back,
+overwritten, and upgraded again. Then the level is released, and the node is killed several times while it converts. It
+has to keep its progress, stay far below the space of a second copy, and have every acknowledged value after each step.
+In the end OLD has to refuse the directory, and leave it usable. Needs nothing but Python.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from pathlib import Path
 from harness import PATIENCE_S, Client, Command, Node, ReplyError, SpaceWatch, wait
 
 HELD_LEVEL = 14
+HOLD_USER = "mydatastore-level-hold"
 MB = 1_000_000
 #: The least reserve, which makes the smallest files.
 RESERVE_BYTES = 8 << 20
@@ -127,24 +128,26 @@ class Trial:
         space_mb = sum(self.node.file_sizes()) / MB
         print(f"{step}: right after {sum(self.data.versions)} writes, {space_mb:.0f} MB on disk", flush=True)
 
-    def switch(self, binary: Path, *options: str) -> None:
+    def switch(self, binary: Path) -> None:
         self.node.stop(signal.SIGTERM)
         if self.node.process.returncode:
             sys.exit(f"FAILED: the node stopped with code {self.node.process.returncode}")
         self.node.binary = binary
-        self.node.options = [*SETTINGS, *options]
         self.node.process = self.node.spawn()
 
-    def run_held(self, step: str, binary: Path, rounds: int) -> None:
-        self.switch(binary, "--feature-level-max", str(HELD_LEVEL))
-        self.check(step)
-        lot = random.Random(step)
-        for _ in range(rounds):
+    def upgrade_held(self, new: Path) -> None:
+        self.switch(new)
+        wait("NEW says why it does not serve", lambda: "The level is held" in self.node.log.read_text())
+        wait("the store opens", lambda: "store_unconverted_bytes" in self.node.metrics())
+        self.node.log.write_text("")
+
+    def roll_back(self, old: Path) -> None:
+        self.switch(old)
+        self.check("rolled back")
+        lot = random.Random(2)
+        for _ in range(2):
             self.data.write(lot.sample(self.data.changing, len(self.data.changing)))
-        if rounds:
-            self.check(f"{step} and overwritten")
-        if level(self.node) != HELD_LEVEL:
-            sys.exit(f"FAILED: {step}: the feature level is {level(self.node)}")
+        self.check("rolled back and overwritten")
 
     def unconverted(self) -> float:
         return self.node.metrics().get("store_unconverted_bytes", 0)
@@ -193,7 +196,8 @@ class Trial:
     def convert(self, new: Path, kills: int) -> None:
         with SpaceWatch(self.node.directory) as space:
             before = space.latest.total()
-            self.switch(new)
+            self.upgrade_held(new)
+            self.node.cli("level", "release")
             self.kill_while_converting(kills)
             self.check("killed")
             self.await_progress(0)
@@ -226,17 +230,16 @@ def run(node: Node, options: argparse.Namespace) -> None:
     node.await_write()
     wait(f"OLD reaches feature level {HELD_LEVEL}", lambda: level(node) >= HELD_LEVEL)
     if level(node) > HELD_LEVEL:
-        print(f"SKIPPED: OLD is at feature level {level(node)}, so its files need no conversion")
-        return
+        sys.exit(f"FAILED: OLD is at feature level {level(node)}, so its files need no conversion")
     data = Data(node.port, options.mb * MB)
     data.write(data.numbers)
     with ThreadPoolExecutor() as threads:
         trial = Trial(node, data, threads.submit(data.keep_writing))
         try:
             trial.check("filled")
-            trial.run_held("upgraded", options.new, rounds=3)
-            trial.run_held("rolled back", options.old, rounds=2)
-            trial.run_held("upgraded again", options.new, rounds=0)
+            data.call([("ACL", "SETUSER", HOLD_USER, "off")])
+            trial.upgrade_held(options.new)
+            trial.roll_back(options.old)
             trial.convert(options.new, options.kills)
             trial.refuse(options.old, options.new)
         finally:

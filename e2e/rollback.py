@@ -3,11 +3,10 @@
 
     python3 e2e/rollback.py OLD NEW [--seconds 8]
 
-OLD and NEW are binaries `mydatastore`; NEW has to support a higher feature level. The steps are those of
-docs/upgrades.md, one node at a time: hold the level, upgrade, roll back, upgrade
-again, release the level. Clients write and read all the time, as in upgrade.py, and after each step collections,
-transactions and expiries are written and all earlier ones are read. In the end the level has risen, and OLD is
-refused. Needs nothing but Python.
+OLD and NEW are binaries `mydatastore`, and OLD is the last release. The steps are those of docs/upgrades.md, one node at
+a time: hold the level, upgrade, roll back, upgrade again, release the level. Clients write and read all the time, as in
+upgrade.py, and after each step collections, transactions and expiries are written and all earlier ones are read. In the
+end the cluster has the level of a new cluster of NEW. If that is higher, OLD is refused. Needs nothing but Python.
 """
 
 from __future__ import annotations
@@ -92,15 +91,31 @@ def levels(nodes: list[Node]) -> set[int]:
     return {int(node.metric(LEVEL)) for node in nodes}
 
 
+def create(nodes: list[Node], binary: Path) -> int:
+    """Creates a cluster, and returns its feature level."""
+    for node in nodes:
+        node.start(binary)
+    command(binary, nodes[0], "init", "--nodes", str(NODES), "--wait-s", "30")
+    wait_for("all nodes serve", lambda: settled(nodes))
+    time.sleep(OFFER_S)
+    (level,) = levels(nodes)
+    return level
+
+
+def level_of(binary: Path) -> int:
+    with tempfile.TemporaryDirectory(prefix="rollback-") as directory:
+        nodes = [Node(number, Path(directory)) for number in range(NODES)]
+        try:
+            return create(nodes, binary)
+        finally:
+            for node in nodes:
+                node.stop()
+
+
 def try_all(nodes: list[Node], old: Path, new: Path, load_s: float, is_over: threading.Event) -> list[str]:
     """What has gone wrong."""
-    for node in nodes:
-        node.start(old)
-    init = [str(old), "init", "--nodes", str(NODES), "--wait-s", "30"]
-    subprocess.run([*init, "--node", f"127.0.0.1:{nodes[0].http_port}"], check=True)
-    wait_for("all nodes serve", lambda: settled(nodes))
-    wait_for("OLD has put its level in force", lambda: len(levels(nodes)) == 1 and levels(nodes) != {0})
-    (held,) = levels(nodes)
+    newest = level_of(new)
+    held = create(nodes, old)
     clients = [Client(number, is_over) for number in range(CLIENTS)]
     for client in clients:
         client.start()
@@ -113,7 +128,7 @@ def try_all(nodes: list[Node], old: Path, new: Path, load_s: float, is_over: thr
             roll(nodes, binary, command_line=new)
         else:
             command(new, nodes[0], "level", "release")
-            wait_for("the level rises (does NEW support a higher one?)", lambda: min(levels(nodes)) > held)
+            wait_for("the level is that of NEW", lambda: levels(nodes) == {newest})
         write_step(nodes[step % NODES], step)
         time.sleep(max(load_s, OFFER_S))
         if binary is not None and levels(nodes) != {held}:
@@ -125,15 +140,16 @@ def try_all(nodes: list[Node], old: Path, new: Path, load_s: float, is_over: thr
         client.join()
     failures += found_wrong(nodes, clients)
 
-    # Now it is too late: OLD does not serve, and leaves the directory to NEW, with the setting or without.
-    late = nodes[0]
-    late.stop()
-    late.start(old)
-    wait_for("OLD is refused", lambda: late.process is not None and late.process.poll() is not None)
-    os.environ[SETTING] = str(held)
-    late.start(new)
-    wait_for("NEW serves again", lambda: settled(nodes))
-    failures += wrong_after(late, len(steps) + 1)
+    if newest > held:
+        # Now it is too late: OLD does not serve, and leaves the directory to NEW, with the setting or without.
+        late = nodes[0]
+        late.stop()
+        late.start(old)
+        wait_for("OLD is refused", lambda: late.process is not None and late.process.poll() is not None)
+        os.environ[SETTING] = str(held)
+        late.start(new)
+        wait_for("NEW serves again", lambda: settled(nodes))
+        failures += wrong_after(late, len(steps) + 1)
     print(json.dumps({"requests": sum(client.requests for client in clients), "failed": len(failures)}))
     return failures
 

@@ -19,7 +19,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use mds_commands::{Categories, Need, integer};
-use mds_types::FeatureLevel;
 
 use crate::absent::is_absent;
 use crate::catalog::{self, CommandId};
@@ -171,35 +170,6 @@ impl User {
             ]
         });
         shown.collect()
-    }
-
-    /// The feature level at which all nodes understand its rules. An older node would turn it off.
-    pub fn level(&self) -> FeatureLevel {
-        let rules = || self.permissions().flat_map(|one| &one.commands.rules);
-        if rules().any(|rule| is_absent(&rule[1..])) {
-            return FeatureLevel::ABSENT_ACL_NAMES;
-        }
-        let is_of_module = |name: &str| {
-            ["@json", "@search", "json.", "ft."]
-                .iter()
-                .any(|start| name.starts_with(start))
-        };
-        if rules().any(|rule| is_of_module(&rule[1..])) {
-            return FeatureLevel::JSON_AND_SEARCH;
-        }
-        let commands = rules().filter(|rule| !rule[1..].starts_with('@'));
-        let levels = commands.map(
-            |rule| match CommandId::named(&rule[1..].to_ascii_uppercase()) {
-                Some(command) => command
-                    .entry()
-                    .spec
-                    .map_or(FeatureLevel::FIRST, |it| it.level),
-                // It names a first argument.
-                None => FeatureLevel::REDIS_7_4,
-            },
-        );
-        let levels = levels.chain(self.has_databases().then_some(FeatureLevel::REDIS_7_4));
-        levels.max().unwrap_or_default()
     }
 }
 
@@ -501,24 +471,12 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_older_nodes_cannot_read_need_their_level() {
-        let level = |rule| with(&[rule]).unwrap().level();
-        for rule in ["+get", "+client|unblock", "+monitor", "-@admin", "alldbs"] {
-            assert_eq!(level(rule), FeatureLevel::FIRST, "{rule}");
-        }
-        for rule in ["+select|0", "(db=1)", "resetdbs", "-commandlog|get"] {
-            assert_eq!(level(rule), FeatureLevel::REDIS_7_4, "{rule}");
-        }
-    }
-
-    #[test]
     fn rules_about_absent_commands_of_redis_8_are_kept_and_allow_nothing() {
         let rules = "+@bloom -@array +BF.ADD +ft.config|get +vadd +cluster|slot-stats";
         let expected = format!("off resetchannels -@all {}", rules.to_lowercase());
         assert_eq!(line(rules), expected);
         for rule in rules.split(' ') {
             let mut user = with(&[rule]).unwrap();
-            assert_eq!(user.level(), FeatureLevel::ABSENT_ACL_NAMES, "{rule}");
             user.root.commands.rules.clear();
             assert_eq!(user, User::new("alice"), "{rule}");
         }

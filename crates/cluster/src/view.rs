@@ -104,6 +104,9 @@ pub enum MemberState {
     Unborn,
     /// Part of a cluster, but this start has not been acknowledged by it yet. Serves nothing.
     Joining,
+    /// A member whose cluster is below [`FeatureLevel::FLOOR`]. It runs gossip and Raft, and serves
+    /// nothing until the level has risen.
+    AwaitingUpgrade,
     /// A member that holds no data: it coordinates requests, but is no replica.
     Waiting,
     /// A member on the ring: serves everything.
@@ -206,6 +209,22 @@ impl ClusterView {
             EvictionPolicy::AllKeys
         };
         Some((*self.bounds.get(&database)?, policy))
+    }
+
+    /// Why this node is [`MemberState::AwaitingUpgrade`], and what to do.
+    pub fn upgrade_obstacle(&self) -> String {
+        let remedy = if self.access.holds_level() {
+            "The level is held: run `mydatastore level release`, which ends the chance to roll back"
+        } else {
+            "The level rises when all members are up, run 0.6.0 or later, and have no lower \
+             feature_level_max. To upgrade under load, run 0.6.0 on all nodes first"
+        };
+        format!(
+            "the cluster is at feature level {}, and this release serves only from level {} on. \
+             {remedy}",
+            self.level,
+            FeatureLevel::FLOOR
+        )
     }
 
     /// Why a member's damaged store cannot be repaired now, by the time of the latest epoch.

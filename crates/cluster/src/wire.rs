@@ -92,7 +92,7 @@ pub(crate) enum Body {
     SwitchCluster { plan: Box<Plan> },
     /// The highest feature level that the sender's start offers.
     SupportsLevel { level: FeatureLevel },
-    /// Asks the leader to reach this epoch ahead of its schedule. It needs feature level 10.
+    /// Asks the leader to reach this epoch ahead of its schedule.
     WantEpoch { epoch: Epoch },
     /// Stands for a long message, which the receiver fetches in pieces.
     Offer(Offer),

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_types::{Collection, FeatureLevel};
+use mds_types::Collection;
 use rustc_hash::FxHashMap;
 
 use super::args::{Args, NOT_POSITIVE, SYNTAX_ERROR};
@@ -145,7 +145,6 @@ pub(crate) fn flag(is_so: bool) -> Outcome {
 pub(crate) struct Scan<'a> {
     /// The [decoded](cursor::decode) cursor.
     pub(crate) cursor: u64,
-    level: FeatureLevel,
     pub(crate) count: usize,
     pattern: Option<&'a Bytes>,
     /// False with the option `NOVALUES`.
@@ -163,10 +162,8 @@ impl<'a> Scan<'a> {
         if number.is_none() && !text.is_empty() {
             return Err("ERR invalid cursor".into());
         }
-        let level = call.db.level();
         let mut scan = Scan {
-            cursor: cursor::decode(number.unwrap_or(0), level),
-            level,
+            cursor: cursor::decode(number.unwrap_or(0)),
             count: SCANNED,
             pattern: None,
             has_values: true,
@@ -212,7 +209,7 @@ impl<'a> Scan<'a> {
 
     pub(crate) fn reply(&self, elements: impl Iterator<Item = Bytes>, next: u64) -> Outcome {
         let elements = elements.map(Reply::Bulk).collect();
-        let next = Reply::Bulk(cursor::encode(next, self.level).to_string().into());
+        let next = Reply::Bulk(cursor::encode(next).to_string().into());
         Ok(Reply::Array(vec![next, Reply::Array(elements)]))
     }
 }

@@ -202,7 +202,7 @@ impl Fields {
         {
             if !(has_values && writer.keeps_hash_order((few.len(), *bytes), lengths(few))) {
                 self.make_tree();
-            } else if writer.gives_ordered_hashes_pages() {
+            } else if writer.keeps_records_short() {
                 let fields = few.drain(..).map(|(name, value)| Field { name, value });
                 *self = Fields::Ordered(Ordered::of(fields));
             }

@@ -67,7 +67,7 @@ fn load_index(call: &mut Call<'_>) -> Outcome {
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
     "MDS.RECORD" -5 [WRITE DENYOOM INTERNAL] key(W) => record,
-        "Stores a short collection from a backup", level: FeatureLevel::BACKUPS;
+        "Stores a short collection from a backup";
     "MDS.LOADINDEX" -3 [WRITE INTERNAL] NO_KEYS => load_index,
-        "Creates, replaces or drops an index for a load", level: FeatureLevel::JSON_AND_SEARCH;
+        "Creates, replaces or drops an index for a load";
 };

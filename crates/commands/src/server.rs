@@ -255,8 +255,7 @@ const CLIENT: &[Spec] = commands! { Connection:
     "CLIENT|CACHING" 3 [NOSCRIPT ANYTIME] NO_KEYS, "Selects whether the next command is tracked",
         syntax: "YES|NO";
     "CLIENT|CAPA" -3 [NOSCRIPT ANYTIME] NO_KEYS,
-        "Records a capability of the client; no node redirects it", syntax: "<capability> ...",
-        level: FeatureLevel::REDIS_7_4;
+        "Records a capability of the client; no node redirects it", syntax: "<capability> ...";
     "CLIENT|GETNAME" 2 [NOSCRIPT ANYTIME] NO_KEYS, "Returns the connection's name";
     "CLIENT|GETREDIR" 2 [NOSCRIPT ANYTIME] NO_KEYS, "Returns the ID that receives invalidations";
     "CLIENT|ID" 2 [NOSCRIPT ANYTIME] NO_KEYS, "Returns the connection's ID";
@@ -320,7 +319,7 @@ pub(crate) const SERVER: &[Spec] = commands! { Server:
         handler: Handler::ReplConf;
     "LOLWUT" -1 [READONLY FAST DEFERRED] NO_KEYS, "Returns the version", handler: Handler::Lolwut;
     "COMMANDLOG" -2 [DEFERRED] NO_KEYS, "Manages this node's logs of slow and large commands",
-        handler: Handler::CommandLog, subcommands: COMMANDLOG, level: FeatureLevel::REDIS_7_4;
+        handler: Handler::CommandLog, subcommands: COMMANDLOG;
     "DEBUG" -2 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Always fails", handler: Handler::Debug;
     "ACL" -2 [DEFERRED] NO_KEYS, "Manages the cluster's users", handler: Handler::Acl,
         subcommands: ACL;
@@ -376,12 +375,10 @@ const COMMAND: &[Spec] = commands! { Server:
 
 const COMMANDLOG: &[Spec] = commands! { Server:
     "COMMANDLOG|GET" 4 [ADMIN ANYTIME] NO_KEYS, "Returns the latest entries of a log; all for -1",
-        syntax: "<count> SLOW|LARGE-REQUEST|LARGE-REPLY", level: FeatureLevel::REDIS_7_4;
-    "COMMANDLOG|LEN" 3 [ADMIN ANYTIME] NO_KEYS, "Counts the entries of a log", syntax: "<log>",
-        level: FeatureLevel::REDIS_7_4;
-    "COMMANDLOG|RESET" 3 [ADMIN ANYTIME] NO_KEYS, "Clears a log", syntax: "<log>",
-        level: FeatureLevel::REDIS_7_4;
-    "COMMANDLOG|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands", level: FeatureLevel::REDIS_7_4;
+        syntax: "<count> SLOW|LARGE-REQUEST|LARGE-REPLY";
+    "COMMANDLOG|LEN" 3 [ADMIN ANYTIME] NO_KEYS, "Counts the entries of a log", syntax: "<log>";
+    "COMMANDLOG|RESET" 3 [ADMIN ANYTIME] NO_KEYS, "Clears a log", syntax: "<log>";
+    "COMMANDLOG|HELP" 2 [ANYTIME] NO_KEYS, "Lists the subcommands";
 };
 
 const CONFIG: &[Spec] = commands! { Server:

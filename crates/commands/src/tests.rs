@@ -11,7 +11,7 @@ mod write_cost;
 
 use bytes::Bytes;
 use mds_types::random::SplitMix64;
-use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version};
+use mds_types::{Body, Collection, Hlc, NodeId, Version};
 
 use super::*;
 use crate::Reply;
@@ -63,8 +63,6 @@ pub(crate) struct Bench {
     pub(crate) element_bytes_max: Option<usize>,
     /// The bytes of all keys and values that were stored.
     pub(crate) written_bytes: usize,
-    /// If not all that this version knows is in force.
-    pub(crate) level: Option<FeatureLevel>,
     /// The time since [`NOW_MS`].
     pub(crate) passed_ms: u64,
     /// The commands of one round, if they are many. Each may need a page that the last one found.
@@ -99,6 +97,18 @@ impl Bench {
         })
     }
 
+    /// Keeps each value in one record, as older releases did with values that have pages today.
+    pub(crate) fn without_pages() -> Bench {
+        let sizes = Sizes {
+            whole_bytes_max: 1 << 30,
+            ..Sizes::default()
+        };
+        Bench {
+            sizes,
+            ..Bench::default()
+        }
+    }
+
     /// Repeats a run until it has all keys, and stores its result. Also returns those keys.
     pub(crate) fn vote<T>(&mut self, run: impl Fn(&mut WorkingSet) -> T) -> (T, Vec<Bytes>) {
         self.votes += 1;
@@ -114,7 +124,6 @@ impl Bench {
             if let Some(bytes) = self.element_bytes_max {
                 db.allow_large_values(bytes);
             }
-            db.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
             for key in &known {
                 let found = self.keys.get(key).map(|stored| Found {
                     body: stored.body.clone(),
@@ -784,16 +793,15 @@ fn many_pending_entries_are_what_few_are() {
 }
 
 #[test]
-fn a_group_that_never_acknowledges_keeps_its_record_short_once_all_nodes_can_read_that() {
-    let mut bench = Bench::with_small_pages();
+fn a_group_that_never_acknowledges_keeps_its_record_short() {
+    let mut bench = Bench::without_pages();
     for _ in 0..1_000 {
         bench.run(&split("XADD x 0-* a b"));
     }
-    bench.level = Some(FeatureLevel::BOUNDS);
     bench.run(&split("XGROUP CREATE x g 0"));
     bench.run(&split("XREADGROUP GROUP g c STREAMS x >"));
-    assert!(bench.trees_of("x") == 1 && bench.record_of("x").len() > 10_000);
-    bench.level = None;
+    assert!(bench.trees_of("x") == 0 && bench.record_of("x").len() > 10_000);
+    bench.sizes = Bench::with_small_pages().sizes;
     check_on(
         &mut bench,
         r#"XACK x g 0-1 -> 1

@@ -25,7 +25,7 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
-use mds_types::{Body, Collection, FeatureLevel, Record, Version};
+use mds_types::{Body, Collection, Record, Version};
 
 use self::flush::BeforeFlush;
 pub use self::flush::check_flush;
@@ -213,7 +213,6 @@ pub struct WorkingSet {
     random: SplitMix64,
     reader: PageReader,
     sizes: Sizes,
-    level: FeatureLevel,
     tree_name: Version,
     /// Trees were named after it.
     names_trees: bool,
@@ -263,7 +262,6 @@ impl WorkingSet {
             random: SplitMix64::new(seed),
             reader: PageReader::default(),
             sizes: Sizes::default(),
-            level: FeatureLevel::KNOWN,
             tree_name: Version::default(),
             names_trees: false,
             teller: Teller::default(),
@@ -277,11 +275,6 @@ impl WorkingSet {
         (self.tree_name, self.sizes) = (name, sizes);
     }
 
-    /// Restricts stored values and replies to what nodes of this feature level understand.
-    pub fn set_level(&mut self, level: FeatureLevel) {
-        self.level = level;
-    }
-
     /// Lets one command read this much of paged strings. The default is the size of one value,
     /// because a reply may have to fit into a frame between two nodes.
     pub fn set_assembled_bytes_max(&mut self, bytes: usize) {
@@ -291,19 +284,6 @@ impl WorkingSet {
     /// Refuses commands once they have used this many more keys than the working set has now.
     pub fn limit_keys(&mut self, keys_max: usize) {
         self.key_limit = (self.cells.len(), keys_max);
-    }
-
-    /// The cluster's feature level.
-    pub fn level(&self) -> FeatureLevel {
-        self.level
-    }
-
-    /// Refuses `what` until the cluster has reached the feature level that it needs.
-    ///
-    /// # Errors
-    /// The error reply.
-    pub fn require(&self, needed: FeatureLevel, what: &str) -> Result<(), Refusal> {
-        crate::spec::require(self.level, needed, what)
     }
 
     /// Adds a key, under its client's name for it.
@@ -445,7 +425,6 @@ impl WorkingSet {
             value.data.close(&mut PageWriter {
                 key,
                 sizes: self.sizes,
-                level: self.level,
                 argument_bytes: self.argument_bytes,
                 bytes_max,
                 has_overflow,
@@ -698,7 +677,6 @@ impl WorkingSet {
     fn call(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
         let function = spec.run.ok_or_else(|| unknown_command(words))?;
         let row = spec.check(words)?;
-        row.check_level(self.level, || words)?;
         if self.is_out_of_memory() {
             return Err(OUT_OF_MEMORY.into());
         }

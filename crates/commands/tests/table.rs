@@ -5,7 +5,6 @@ use std::fmt::Write;
 use std::path::Path;
 
 use mds_commands::{Flags, Group, Handler, Need, Places, Spec, all, find};
-use mds_types::FeatureLevel;
 
 fn with_subcommands(spec: &'static Spec) -> impl Iterator<Item = &'static Spec> {
     std::iter::once(spec).chain(spec.subcommands)
@@ -61,15 +60,6 @@ fn each_command_has_one_row_and_code_that_serves_it() {
     assert!(find(b"").is_none() && find(&[b'x'; 100]).is_none());
 }
 
-#[test]
-fn a_command_is_refused_below_its_feature_level() {
-    let mut spec = *find(b"hset").unwrap();
-    spec.level = FeatureLevel(3);
-    assert_eq!(spec.check_level(FeatureLevel(3), Vec::new), Ok(()));
-    let why = spec.check_level(FeatureLevel(2), Vec::new).unwrap_err();
-    assert!(why.starts_with("ERR HSET needs feature level 3"), "{why}");
-}
-
 const INTRODUCTION: &str = "# Commands
 
 <!-- Generated. To update: UPDATE_DOCS=1 cargo test -p mds-commands --test table -->
@@ -84,8 +74,7 @@ differences from Redis.
 | ACL categories | The categories of `ACL CAT`. |
 | Notes | `denyoom`: refused while disk space is below the reserve. \
 `script`: a script can call it. `deferred`: in a transaction it runs after the commit. \
-`batch`: it can share a Paxos round with its neighbours in a pipeline. \
-`level N`: it needs that feature level. |
+`batch`: it can share a Paxos round with its neighbours in a pipeline. |
 ";
 
 fn reference_row(spec: &Spec, row: &Spec) -> String {
@@ -96,13 +85,11 @@ fn reference_row(spec: &Spec, row: &Spec) -> String {
         keys => format!("{}, {}", need(keys.first), need(keys.rest)),
     };
     let categories: Vec<_> = row.categories().names().collect();
-    let level = format!("level {}", row.level.0);
     let notes = [
         (row.has(Flags::DENYOOM), "denyoom"),
         (spec.is_scriptable(), "script"),
         (spec.has(Flags::DEFERRED), "deferred"),
         (row.has(Flags::BATCH), "batch"),
-        (row.level > FeatureLevel::FIRST, &level),
     ];
     let notes = notes.iter().filter(|(applies, _)| *applies);
     let notes: Vec<_> = notes.map(|(_, note)| *note).collect();

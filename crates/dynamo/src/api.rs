@@ -217,8 +217,6 @@ pub enum Described {
     Away(Option<u64>),
     /// It was asked, and has not answered.
     Silent,
-    /// It was not asked: some member is of a version that would not understand.
-    Unasked,
 }
 
 /// Why a request did not succeed, by what the client can do about it.

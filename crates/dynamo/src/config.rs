@@ -84,6 +84,9 @@ pub struct CoreConfig {
     pub copies: CopyConfig,
     /// The memory limit.
     pub memory: Memory,
+    /// Without Paxos, this node treats its clients' reads and writes as those with weak quorums:
+    /// the last write wins. It still serves the rounds of other nodes, so members may differ in it.
+    pub has_paxos: bool,
 }
 
 impl CoreConfig {
@@ -148,6 +151,7 @@ impl Default for CoreConfig {
             scrub_interval_ms: SCRUB_INTERVAL_MS,
             scrub_rows_per_s: SCRUB_ROWS_PER_S,
             copies: CopyConfig::default(),
+            has_paxos: true,
             memory: Memory::default(),
         }
     }

@@ -204,8 +204,9 @@ impl Core {
         self.sync.regroup(&self.rings, self.view.me);
     }
 
+    /// Below the floor, the files have to stay readable for the release that wrote them.
     fn tell_store_of_level(&mut self) {
-        self.store.batch.allows_compression |= self.view.level >= FeatureLevel::COMPRESSED_VALUES;
+        self.store.batch.allows_compression |= self.view.level >= FeatureLevel::FLOOR;
     }
 
     /// The cluster is in a later epoch: what is two behind is closed.

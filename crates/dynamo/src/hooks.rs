@@ -124,7 +124,7 @@ pub trait Hooks {
     // ---- the replica --------------------------------------------------------------------------
 
     /// Whether the replica may store a plain write of a key, or take part in a Paxos round on it.
-    fn admits_write(&mut self, now: Now, key: &[u8]) -> bool {
+    fn admits_write(&mut self, key: &[u8]) -> bool {
         true
     }
 
@@ -213,6 +213,4 @@ pub struct UndecidedRead {
     pub started: Now,
     /// When it times out, monotonic nanoseconds.
     pub deadline_ns: u64,
-    /// A replica knows of a sequencer's batch or flush that concerns the key.
-    pub is_pending: bool,
 }

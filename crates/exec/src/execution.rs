@@ -17,7 +17,7 @@ use mds_commands::{
     is_in_pages,
 };
 use mds_types::database::{client_key, database_of, key_in};
-use mds_types::{FeatureLevel, Record, Version};
+use mds_types::{Record, Version};
 
 use crate::{Allowance, Program};
 
@@ -45,8 +45,6 @@ pub struct Environment {
     pub tree_name: Version,
     /// How long collections are split into pages.
     pub sizes: Sizes,
-    /// The cluster's feature level.
-    pub level: FeatureLevel,
     /// The keyspace events to emit.
     pub events: Events,
     /// Whether commands may add data.
@@ -57,7 +55,6 @@ impl Environment {
     fn working_set(&self, database: Option<u8>, pages: &PageCache) -> WorkingSet {
         let mut db = WorkingSet::new(self.now_ms, self.value_bytes_max, self.seed);
         db.set_trees(self.tree_name, self.sizes);
-        db.set_level(self.level);
         if let Some(bytes) = self.element_bytes_max {
             db.allow_large_values(bytes);
         }
@@ -257,7 +254,6 @@ mod tests {
             seed: 0,
             tree_name: Version::default(),
             sizes: Sizes::default(),
-            level: FeatureLevel::KNOWN,
             events: Events::default(),
             growth: Growth::Allowed,
         };

@@ -18,7 +18,7 @@ use mds_types::planted;
 use crate::Program;
 use crate::words::{number, number_of};
 
-/// The first word on the wire. It needs [`mds_types::FeatureLevel::LOADS_ACROSS_SLOTS`].
+/// The first word on the wire.
 const NAME: &str = "mds.load";
 
 /// A batch with more words is too long for a thread that serves other requests too.

@@ -243,7 +243,7 @@ impl Program {
     }
 
     /// The same script or transaction, whose reply also holds the [`Trace`] of its scripts. It
-    /// cannot be part of a transaction, and needs the feature level `TRACED_SCRIPTS`.
+    /// cannot be part of a transaction.
     #[must_use]
     pub fn traced(&self) -> Program {
         let words = self.words.iter().cloned();

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
-use mds_types::{FeatureLevel, Hlc, NodeId, Version, planted};
+use mds_types::{Hlc, NodeId, Version, planted};
 
 use crate::words::{number, number_of};
 use crate::{Allowance, Answers, Needs, Program, Trace};
@@ -29,7 +29,7 @@ const BRIEF_COMMANDS_MAX: usize = 10_000;
 const RESTARTS_MAX: usize = 3;
 
 /// On the wire, this precedes a script whose text is that of an earlier command. The index of that
-/// command and the place of the missing word follow it. It needs feature level 9.
+/// command and the place of the missing word follow it.
 const SAME_TEXT: &str = "=";
 
 const STOPPED: &str = "ERR the transaction was stopped, and wrote nothing";
@@ -60,15 +60,6 @@ impl Watched {
         match version {
             Some(version) if is_live => Watched::Version(version),
             _ => Watched::AbsentSince(version),
-        }
-    }
-
-    /// Reduces it to what nodes of this feature level understand.
-    #[must_use]
-    pub fn at_level(self, level: FeatureLevel) -> Watched {
-        match self {
-            Watched::AbsentSince(_) if level < FeatureLevel::WATCHED_ABSENCE => Watched::Absent,
-            watched => watched,
         }
     }
 
@@ -121,8 +112,6 @@ pub struct Transaction {
     commands: Vec<Program>,
     watched: Vec<(Bytes, Watched)>,
     is_batch: bool,
-    /// Its words have the text of each script once.
-    shares_texts: bool,
 }
 
 impl Transaction {
@@ -132,7 +121,6 @@ impl Transaction {
             commands,
             watched,
             is_batch: false,
-            shares_texts: false,
         }
     }
 
@@ -144,20 +132,6 @@ impl Transaction {
             is_batch: true,
             ..Transaction::new(commands, Vec::new())
         }
-    }
-
-    /// Sends the text of each script once, if nodes of this feature level understand that.
-    #[must_use]
-    pub fn at_level(self, level: FeatureLevel) -> Transaction {
-        Transaction {
-            shares_texts: Transaction::shares_texts_at(level),
-            ..self
-        }
-    }
-
-    /// Whether [`Transaction::at_level`] has an effect.
-    pub fn shares_texts_at(level: FeatureLevel) -> bool {
-        level >= FeatureLevel::PAGED_STRINGS
     }
 
     /// Its commands, without the scripts whose text an earlier one has.
@@ -190,7 +164,7 @@ impl Transaction {
         let mut texts = HashMap::new();
         for (index, command) in self.commands.iter().enumerate() {
             let (mut head, mut tail) = (&command.words()[..], &[][..]);
-            if let Some(script) = command.script().filter(|_| self.shares_texts)
+            if let Some(script) = command.script()
                 && let first = *texts.entry(script.text_id()).or_insert(index)
                 && first < index
             {
@@ -389,14 +363,15 @@ fn parse_rest(count: &[u8], mut rest: &[Bytes]) -> Option<Transaction> {
         rest = others;
     }
     let size = |word: &Bytes| usize::try_from(number_of(word)?).ok();
-    let (mut commands, mut shares_texts) = (Vec::<Program>::new(), false);
+    let mut commands = Vec::<Program>::new();
     while !rest.is_empty() {
         let mut shared = None;
         if let [sign, first, place, others @ ..] = rest
             && sign == SAME_TEXT
         {
             let text = commands.get(size(first)?)?.script()?.text();
-            (shared, rest, shares_texts) = (Some((size(place)?, text)), others, true);
+            shared = Some((size(place)?, text));
+            rest = others;
         }
         let count = size(rest.split_off_first()?)?;
         let command = rest.split_off(..count)?;
@@ -409,10 +384,7 @@ fn parse_rest(count: &[u8], mut rest: &[Bytes]) -> Option<Transaction> {
         };
         commands.push(Program::parse_one(words).ok()?);
     }
-    Some(Transaction {
-        shares_texts,
-        ..Transaction::new(commands, watched)
-    })
+    Some(Transaction::new(commands, watched))
 }
 
 fn bytes_of(reply: &Reply) -> usize {
@@ -595,26 +567,18 @@ mod tests {
     }
 
     #[test]
-    fn from_level_9_the_text_of_a_script_is_sent_once() {
+    fn the_text_of_a_script_is_sent_once() {
         let text = Bytes::from("return ARGV[1]");
         let call = |argument: &'static str| {
             let script = crate::Script::new(text.clone(), Vec::new(), vec![argument.into()]);
             Program::from(script.unwrap())
         };
-        let sent = |level| {
-            let commands = [commands("get k"), vec![call("a"), call("b")]].concat();
-            Transaction::new(commands, Vec::new()).at_level(FeatureLevel(level))
-        };
-        let head = "mds.exec,0,2,get,k,4,mds.eval,return ARGV[1],0,a";
-        for (level, tail) in [
-            (8, "4,mds.eval,return ARGV[1],0,b"),
-            (9, "=,1,1,3,mds.eval,0,b"),
-        ] {
-            let words = sent(level).words();
-            assert_eq!(words.join(&b','), format!("{head},{tail}").as_bytes());
-            assert_eq!(Transaction::parse(&words), Some(Ok(sent(level))));
-        }
-        let mut words = sent(9).words().to_vec();
+        let commands = [commands("get k"), vec![call("a"), call("b")]].concat();
+        let sent = Transaction::new(commands, Vec::new());
+        let mut words = sent.words().to_vec();
+        let expected = "mds.exec,0,2,get,k,4,mds.eval,return ARGV[1],0,a,=,1,1,3,mds.eval,0,b";
+        assert_eq!(words.join(&b','), expected.as_bytes());
+        assert_eq!(Transaction::parse(&words), Some(Ok(sent)));
         for (at, wrong) in [(11, "0"), (11, "2"), (12, "4")] {
             let right = std::mem::replace(&mut words[at], wrong.into());
             assert!(Transaction::parse(&words).unwrap().is_err());

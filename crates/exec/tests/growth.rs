@@ -7,7 +7,6 @@ use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet};
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Program, Script, Transaction};
 use mds_testkit::allocations::{Counting, measure};
-use mds_types::FeatureLevel;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 #[global_allocator]
@@ -21,7 +20,7 @@ fn script(text: &'static str, size: usize) -> Program {
 
 /// As the node that runs it receives it.
 fn transaction(commands: impl Iterator<Item = Program>) -> Program {
-    let sent = Transaction::new(commands.collect(), Vec::new()).at_level(FeatureLevel::KNOWN);
+    let sent = Transaction::new(commands.collect(), Vec::new());
     Program::parse(Program::from(sent).words().clone()).unwrap()
 }
 

@@ -203,10 +203,11 @@ pub struct Disk {
 }
 
 /// Troubles with which a node does not answer as a replica.
-const NO_REPLICA: [&str; 8] = [
+const NO_REPLICA: [&str; 9] = [
     "starting",
     "unborn",
     "joining",
+    "awaiting_upgrade",
     "refused",
     "stopped",
     "store_closed",

@@ -791,7 +791,6 @@ fn a_node_that_is_still_joining_allows_no_restart() {
 #[test]
 fn a_backup_that_is_configured_and_unknown_to_the_cluster_is_a_warning() {
     let mut scene = Scene::three();
-    scene.view.level = mds_types::FeatureLevel(12);
     for answer in scene.answers.values_mut() {
         if let Answer::Report(report) = answer {
             Arc::make_mut(report).backup = Some("/b".to_owned());
@@ -799,10 +798,7 @@ fn a_backup_that_is_configured_and_unknown_to_the_cluster_is_a_warning() {
     }
     let finding = scene.health().findings.remove(0);
     assert_eq!(finding.kind, "backup_not_running");
-    assert!(
-        finding.why.contains("needs feature level 13"),
-        "{finding:?}"
-    );
+    assert!(finding.why.contains("has no report of it"), "{finding:?}");
     let follower = Follower {
         received_ms: NOW_MS,
         ..Follower::default()

@@ -351,6 +351,7 @@ pub(super) fn standing_word(standing: &MemberState) -> &'static str {
     match standing {
         MemberState::Unborn => "unborn",
         MemberState::Joining => "joining",
+        MemberState::AwaitingUpgrade => "awaiting_upgrade",
         MemberState::Waiting => "waiting",
         MemberState::Active => "active",
         MemberState::Refused(_) => "refused",

@@ -18,7 +18,7 @@ use mds_runtime::users_of;
 use mds_transfer::{Page, cut, wire};
 use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::{FeatureLevel, PartitionId, Record, RequestId};
+use mds_types::{PartitionId, Record, RequestId};
 use tokio::sync::SemaphorePermit;
 
 use super::access::Asker;
@@ -53,16 +53,6 @@ fn admit(asker: &Asker) -> Result<(), Refusal> {
     match asker.user.may_read_all_databases() {
         true => Ok(()),
         false => Err(Refusal::new(StatusCode::FORBIDDEN, why)),
-    }
-}
-
-/// The number of partitions, once the cluster can be backed up.
-async fn supported(app: &App) -> Result<u16, Refusal> {
-    let count = scan::partition_count(app)?;
-    let why = "a backup needs feature level 11: finish the upgrade first";
-    match load::learns(app, |view| view.level >= FeatureLevel::BACKUPS).await {
-        true => Ok(count),
-        false => Err(Refusal::new(StatusCode::CONFLICT, why)),
     }
 }
 
@@ -134,7 +124,7 @@ async fn take(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
     let wanted: cut::Wanted = serde_json::from_slice(&body)
         .map_err(|error| bad_request(format!("the body does not describe a cut: {error}")))?;
-    let count = supported(&app).await?;
+    let count = scan::partition_count(&app)?;
     let partitions = wanted.partitions.unwrap_or_else(|| (0..count).collect());
     let op = SnapshotOp::Take {
         partitions: partitions.into_iter().map(PartitionId).collect(),
@@ -320,8 +310,7 @@ pub(super) async fn note(State(app): Shared, body: Bytes) -> Handled {
     if at_ms > mds_runtime::now().wall_ms() + AHEAD_MS_MAX {
         return Err(bad_request("at_ms is in the future of this node's clock"));
     }
-    // A leader of an older version could not even read the request.
-    supported(&app).await?;
+    scan::partition_count(&app)?;
     let request = RingRequest::NoteBackup(backup);
     app.database.change_ring(RequestId(0), request).await?;
     let is_known = |view: &ClusterView| last_of(view).is_some_and(|it| it.at_ms >= at_ms);

@@ -10,7 +10,7 @@ use mds_cluster::{ClusterView, RingRequest};
 pub(super) use mds_transfer::follower::PATH;
 use mds_transfer::follower::{PROGRESS_MS_MAX, Report, Status};
 use mds_transfer::keyspace_name;
-use mds_types::{FeatureLevel, RequestId};
+use mds_types::RequestId;
 
 use super::query::Query;
 use super::reply::{Handled, Refusal, bad_request};
@@ -86,12 +86,7 @@ pub(super) async fn note(State(app): Shared, body: Body) -> Handled {
         first_received_ms: now_ms,
     };
     follower.check().map_err(bad_request)?;
-    // A node without a ring does not know the level yet.
     scan::partition_count(&app)?;
-    if !load::learns(&app, |view| view.level >= FeatureLevel::FOLLOWERS).await {
-        let why = "a continuous backup needs feature level 13: finish the upgrade first";
-        return Err(Refusal::new(StatusCode::CONFLICT, why));
-    }
     let request = RingRequest::NoteFollower(follower);
     app.database.change_ring(RequestId(0), request).await?;
     Ok(list(State(app)).await)

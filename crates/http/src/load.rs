@@ -17,8 +17,8 @@ use mds_commands::marker_key;
 use mds_exec::{Loaded, Program};
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_transfer::wire;
+use mds_types::RequestId;
 use mds_types::database::DATABASE_COUNT;
-use mds_types::{FeatureLevel, RequestId};
 
 use super::access::Asker;
 use super::query::Query;
@@ -137,7 +137,6 @@ pub(super) async fn named_in(app: &App, query: &Query) -> Result<Option<u64>, Re
 }
 
 pub(super) async fn show(State(app): Shared) -> Handled {
-    let has_large_values = app.database.view().level >= FeatureLevel::LARGE_VALUES;
     let view = app.database.view();
     let has_no_other_copy = |member| view.repair_obstacle(member) == Some(Obstacle::OneCopy);
     Ok(reply::ok(&wire::State {
@@ -145,11 +144,11 @@ pub(super) async fn show(State(app): Shared) -> Handled {
         partition_count: scan::partition_count(&app)?,
         load: app.database.view().load.as_ref().map(body_of),
         value_bytes_max: app.settings.value_bytes_max,
-        element_bytes_max: has_large_values.then(|| app.settings.memory.budget().element),
-        has_cuts: app.database.view().level >= FeatureLevel::BACKUPS,
-        has_prefixes: app.database.view().level >= FeatureLevel::LOAD_PREFIXES,
-        has_flush: app.database.view().level >= FeatureLevel::LOAD_FLUSH,
-        has_handover: app.database.view().level >= FeatureLevel::HANDOVER,
+        element_bytes_max: Some(app.settings.memory.budget().element),
+        has_cuts: true,
+        has_prefixes: true,
+        has_flush: true,
+        has_handover: true,
     }))
 }
 
@@ -159,20 +158,11 @@ pub(super) async fn change(State(app): Shared, asker: Asker, body: Bytes) -> Han
         .map_err(|error| bad_request(format!("the body is not a change of the load: {error}")))?;
     let was = change.was.clone().map(load_of).transpose()?;
     let becomes = change.becomes.clone().map(load_of).transpose()?;
-    // Older nodes would neither run its batches, nor report which epochs they have closed.
-    if !learns(&app, |view| view.level >= FeatureLevel::LOADS_ACROSS_SLOTS).await {
-        return Err(conflict(
-            "an import needs feature level 11: finish the upgrade first",
-        ));
-    }
-    let has_prefixes = app.database.view().level >= FeatureLevel::LOAD_PREFIXES;
     let request = match (was, becomes.clone()) {
         (was, becomes) if change.prefixes.is_empty() => RingRequest::SetLoad { was, becomes },
-        (None, Some(load)) if has_prefixes => RingRequest::BeginPrefixLoad(load, change.prefixes),
+        (None, Some(load)) => RingRequest::BeginPrefixLoad(load, change.prefixes),
         _ => {
-            return Err(bad_request(
-                "prefixes need a new load, and feature level 13",
-            ));
+            return Err(bad_request("prefixes need a new load"));
         }
     };
     app.database.change_ring(RequestId(0), request).await?;
@@ -253,9 +243,6 @@ pub(super) async fn flush(State(app): Shared, asker: Asker, request: Request) ->
     let load = view.load.as_ref().filter(|_| view.load_prefixes.is_empty());
     if !load.is_some_and(|load| load.includes(Some(database))) {
         return Err(bad_request("the load has not closed all of this database"));
-    }
-    if view.level < FeatureLevel::LOAD_FLUSH {
-        return Err(bad_request("this flush needs feature level 14"));
     }
     let options = RequestOptions {
         load: Some(id),

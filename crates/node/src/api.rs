@@ -104,15 +104,15 @@ pub enum Op {
         /// Only keys that begin so. Empty: the keys of the Cluster port, which are in no database.
         prefix: Bytes,
     },
-    /// Delete all keys of a database in one step. It needs feature level 11.
+    /// Delete all keys of a database in one step.
     Flush {
         /// The database.
         database: u8,
-        /// The ID of the `FLUSHALL` that it belongs to. It needs feature level 15.
+        /// The ID of the `FLUSHALL` that it belongs to.
         flushall: Option<u64>,
     },
     /// The number of keys in a database, as its sequencer counts them. The reply is nil while that
-    /// number is unknown. It needs feature level 11.
+    /// number is unknown.
     Size {
         /// The database.
         database: u8,
@@ -331,6 +331,11 @@ pub trait Submit {
     /// The longest value that a write may have.
     fn value_bytes_max(&self) -> usize {
         VALUE_BYTES_MAX
+    }
+
+    /// False if this node refuses the commands of the Cluster port that need Paxos.
+    fn has_paxos(&self) -> bool {
+        true
     }
 
     /// Whether this node's disk has room for new data.

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_commands::{Published, Reply, Shape};
 use mds_exec::Program;
-use mds_types::FeatureLevel;
 
 use crate::wire::{Publish, ScriptPlace};
 
@@ -13,10 +12,7 @@ use crate::wire::{Publish, ScriptPlace};
 const TEXT_BYTES_MIN: usize = 64;
 
 /// The places of a program's texts. The link fills in their numbers.
-pub(crate) fn script_places(program: &Program, level: FeatureLevel) -> Vec<ScriptPlace> {
-    if level < FeatureLevel::BATCHED_REQUESTS {
-        return Vec::new();
-    }
+pub(crate) fn script_places(program: &Program) -> Vec<ScriptPlace> {
     let mut places = program.text_places();
     places.retain(|word| program.words()[*word].len() >= TEXT_BYTES_MIN);
     let place = |word| ScriptPlace {

@@ -13,9 +13,6 @@ pub struct LayerConfig {
     pub gc: GcConfig,
     /// The keyspace events that are enabled until a client changes them.
     pub events: Events,
-    /// Provisional replies are acknowledged for all keys, as they are for those of a database. A
-    /// command then survives the failure of its proposer, at the cost of a further round trip.
-    pub acks_all_provisional: bool,
     /// A sequencer runs commands while its last batch is in flight, once so many of them wait.
     pub run_ahead_commands: usize,
 }
@@ -26,7 +23,6 @@ impl Default for LayerConfig {
             collections: Sizes::default(),
             gc: GcConfig::default(),
             events: Events::default(),
-            acks_all_provisional: false,
             run_ahead_commands: 32,
         }
     }

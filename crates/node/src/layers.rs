@@ -24,7 +24,7 @@ use crate::loading::{Fence, is_loading};
 use crate::paxos::{
     Attempt, Caller, Cause, Operation, Proposer, Sender, Submission, reply_to_peer,
 };
-use crate::sequencer::{Action, Command, Origin, Sequencers, sequenced};
+use crate::sequencer::{Action, Command, Origin, Sequencers};
 use crate::snapshot::Snapshots;
 use crate::store_io::{ReadQuery, ReplyTo, Ticket};
 use crate::wire::{BallotAction, Message};
@@ -203,10 +203,8 @@ impl Hooks for Layers {
             tag,
             started,
             deadline_ns,
-            is_pending,
         } = read;
-        // A pending batch shows a feature level that this node may not have heard of yet.
-        let database = sequenced(&core.view, &key).or(database_of(&key).filter(|_| is_pending))?;
+        let database = database_of(&key)?;
         let is_patient = deadline_ns == started.mono_ns + core.config.timeout_ns(None);
         let request = (
             database,
@@ -229,7 +227,7 @@ impl Hooks for Layers {
     fn may_be_renewed(&self, core: &Core, now: Now, record: &Record) -> bool {
         let mut command_ms = u64::from(core.config.default_timeout_ms());
         let mut field_ms = None;
-        if sequenced(&core.view, &record.key).is_some() {
+        if database_of(&record.key).is_some() {
             command_ms += DATABASE_TIME_MAX.as_millis() as u64;
             // Elsewhere, a hash whose fields expire all the time would need a round for each read.
             field_ms = FieldTimes::of(&record.body).map(|times| times.first_ms);
@@ -254,8 +252,8 @@ impl Hooks for Layers {
         self.keyspace.gc.note_uncollected(expired);
     }
 
-    fn admits_write(&mut self, now: Now, key: &[u8]) -> bool {
-        self.admits_unsequenced(now, key)
+    fn admits_write(&mut self, key: &[u8]) -> bool {
+        self.admits_unsequenced(key)
     }
 
     fn on_request(&mut self, core: &mut Core, now: Now, from: ReplyTo, request: &ReplicaRequest) {
@@ -334,9 +332,6 @@ impl Hooks for Layers {
             Message::Forward(request) => {
                 self.make_room(core, now);
                 self.with_proposer(core, now, |it, cx| it.on_forward(cx, link, request));
-            }
-            Message::ProvisionalAck(ack) => {
-                self.with_proposer(core, now, |it, cx| it.on_provisional_ack(cx, link, &ack))
             }
             Message::CancelWait(it) => {
                 keyspace.blocked.remove(WaitId::Peer(link, it.id));

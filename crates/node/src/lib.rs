@@ -33,7 +33,6 @@ pub mod snapshot;
 pub mod store_io;
 #[cfg(test)]
 mod tests;
-mod upgrade;
 mod worker;
 
 pub use mds_commands::DecodedTrees;

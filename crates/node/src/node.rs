@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_dynamo::Core;
 use mds_storage::store::{Acceptors, Ledger};
-use mds_types::{FeatureLevel, Hlc, NodeId};
+use mds_types::{Hlc, NodeId};
 
 use crate::api::{MachineTime, Now, Request, RequestError, Submit, Tag};
 use crate::keyspace::Keyspace;
@@ -241,7 +241,7 @@ impl Node {
         }
         layers.retry_unstamped(core, now);
         core.tick_hints(now);
-        if core.view.level >= FeatureLevel::VOTES && core.is_store_open {
+        if core.is_store_open {
             layers.with_proposer(core, now, Proposer::tick);
         }
         let Keyspace { gc, delayed, .. } = &mut layers.keyspace;
@@ -254,7 +254,7 @@ impl Node {
         layers.with_keyspace(core, now, Keyspace::tick);
         let eviction = &mut layers.keyspace.eviction;
         core.abilities.own_cache_gaps = eviction.gaps();
-        eviction.share_reads(core.view.level, &core.rings, &mut core.links);
+        eviction.share_reads(&core.rings, &mut core.links);
         core.tick_anti_entropy(layers, now);
         let is_idle = layers.operations(core) == 0
             && layers.sequencers.is_at_rest()

@@ -21,13 +21,14 @@ use mds_dynamo::coordinator::write::{PlainWrite, Write, WriteClient, Writer};
 use mds_dynamo::rings::Replicas;
 use mds_protocol::Placement;
 use mds_storage::space::DiskLevel;
-use mds_types::{FeatureLevel, NodeId, Quorum, planted};
+use mds_types::database::database_of;
+use mds_types::{NodeId, Quorum, planted};
 
 use crate::api::{FRONT_RESP, Load, Now, Op, Request, RequestError, RequestOptions, Submit, Tag};
 use crate::keyspace::{Wait, WaitId};
 use crate::layers::Layers;
 use crate::paxos::{Operation, Sender, Submission, check_keys};
-use crate::sequencer::{sequenced, sequencer_of};
+use crate::sequencer::sequencer_of;
 use crate::wire::Publish;
 use crate::{LARGE_WRITE_WAIT_MS_MAX, Node, loading};
 
@@ -184,6 +185,10 @@ impl Submit for Node {
         self.core.config.value_bytes_max
     }
 
+    fn has_paxos(&self) -> bool {
+        self.core.config.has_paxos
+    }
+
     fn can_store(&self) -> bool {
         (self.core.disks.own).is_none_or(|disk| disk.level == DiskLevel::Ample)
     }
@@ -229,15 +234,17 @@ fn kind_of(op: &Op) -> Option<OpKind> {
     }
 }
 
+const NO_PAXOS: &str = "this command needs Paxos, and this node has the setting votes = false";
+
 /// The database whose sequencer has to run a write.
-fn sequencer_of_write(core: &Core, write: &Write) -> Option<u8> {
+fn sequencer_of_write(write: &Write) -> Option<u8> {
     let passes = write.content.value.is_some() && planted!(WeakWritePassesSequencer);
-    sequenced(&core.view, &write.key).filter(|_| !passes)
+    database_of(&write.key).filter(|_| !passes)
 }
 
 /// Whether a write has to join the queue of large writes.
 fn must_queue(core: &Core, write: &Write) -> bool {
-    core.large_writes.must_wait(write) && sequencer_of_write(core, write).is_none()
+    core.large_writes.must_wait(write) && sequencer_of_write(write).is_none()
 }
 
 fn replicas_of(core: &Core, key: &Bytes) -> Replicas {
@@ -275,7 +282,7 @@ impl Layers {
 
     /// Gives a write to the sequencer of its key, or else coordinates it.
     fn begin_write(&mut self, core: &mut Core, now: Now, write: Write) -> Result<(), RequestError> {
-        match sequencer_of_write(core, &write) {
+        match sequencer_of_write(&write) {
             Some(database) => self.sequence_write(core, now, database, write),
             None => core.begin_write(self, now, write),
         }
@@ -349,15 +356,18 @@ impl Layers {
         let deadline_ns = now.mono_ns + timeout_ns;
         let refusal = loading::refusal(&core.view, &request);
         self.admit(core, now, refusal, request.options.load)?;
-        if let Some(database) = sequencer_of(&core.view, &request) {
+        if let Some(database) = sequencer_of(&request) {
             return self.sequence_request(core, now, database, request, tag, deadline_ns);
         }
-        let (options, level) = (&request.options, core.view.level);
+        let options = &request.options;
         match request.op {
             Op::Get { key } => core.begin_read(self, now, key, options, tag, deadline_ns),
+            Op::Update { .. } if !core.config.has_paxos => {
+                Err(RequestError::BadRequest(NO_PAXOS.to_owned()))
+            }
             Op::Update { keys, program } => {
                 let partitions = program.load().map(|_| core.rings.partition_count());
-                let keys = check_keys(&keys, level, partitions)?;
+                let keys = check_keys(&keys, partitions)?;
                 core.coordinating()?;
                 let sender = Sender::with_quorum(options.write_quorum);
                 self.with_proposer(core, now, |proposer, cx| {
@@ -371,7 +381,7 @@ impl Layers {
                 awaited,
                 waited_us,
             } => {
-                let keys = check_keys(&keys, level, None)?;
+                let keys = check_keys(&keys, None)?;
                 core.coordinating()?;
                 let deadline_ns = now.mono_ns + core.config.timeout_ns(Some(timeout_ms));
                 let wait = Operation::Block(Wait::new(now, seen, awaited, waited_us));
@@ -397,10 +407,9 @@ impl Layers {
             }
             Op::StatusPoll(poll) => core.begin_poll(self, now, &poll, tag, deadline_ns),
             Op::Snapshot(op) => self.begin_snapshot(core, now, &op, tag, deadline_ns),
-            Op::Flush { .. } | Op::Size { .. } => {
-                let why = format!("this needs feature level {}", FeatureLevel::FLUSH_MARKS);
-                Err(RequestError::NotReady(why))
-            }
+            Op::Flush { database, .. } | Op::Size { database } => Err(RequestError::BadRequest(
+                format!("there is no database {database}"),
+            )),
             Op::Put { .. } | Op::Delete { .. } | Op::Pipeline { .. } => {
                 unreachable!("plain writes and pipelines have their own routes")
             }

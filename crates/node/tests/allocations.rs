@@ -93,7 +93,7 @@ impl Driver for Outputs {
     fn close(&mut self, _: LinkId) {}
 }
 
-fn view_of(me: NodeId, level: FeatureLevel) -> Arc<ClusterView> {
+fn view_of(me: NodeId) -> Arc<ClusterView> {
     let config = ClusterConfig {
         partition_count: PARTITIONS,
         ..ClusterConfig::default()
@@ -113,7 +113,7 @@ fn view_of(me: NodeId, level: FeatureLevel) -> Arc<ClusterView> {
     view.cluster = ClusterId(1);
     view.config = Some(config.clone());
     view.epoch = Epoch(1);
-    view.level = level;
+    view.level = FeatureLevel::KNOWN;
     view.topology = topology.clone();
     view.rings = Arc::new(Rings {
         version: TopologyVersion(1),
@@ -147,7 +147,7 @@ fn store_of(node: u64) -> StoreIo {
 }
 
 impl Trio {
-    fn new(level: FeatureLevel) -> Trio {
+    fn new() -> Trio {
         let now = MachineTime {
             mono_ns: 1_000_000_000,
             wall_us: 1_800_000_000_000_000,
@@ -158,7 +158,7 @@ impl Trio {
             let mut core = Node::new(
                 CoreConfig::default(),
                 Default::default(),
-                view_of(NodeId(node), level),
+                view_of(NodeId(node)),
                 Hlc(0),
             );
             core.on_store_open(store.ledger(), &store.acceptors(), Vec::new());
@@ -307,7 +307,7 @@ impl Trio {
 
 #[test]
 fn requests_allocate_within_their_budgets() {
-    let mut trio = Trio::new(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     for node in 0..trio.cores.len() {
         trio.counted(node, Node::on_timer);
     }

@@ -25,10 +25,10 @@ use bytes::Bytes;
 use mds_access::password::salt_of;
 use mds_access::{DEFAULT, Keeper, Secret, User};
 use mds_cluster::RingRequest;
-use mds_cluster::state::USER_CHANGED;
+use mds_cluster::state::{USER_CHANGED, levels};
 use mds_cluster::{AdminError, AdminRequest, ClusterView};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_types::{EvictionPolicy, FeatureLevel, RequestId};
+use mds_types::{EvictionPolicy, RequestId};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::control_loop::AdminCall;
@@ -234,21 +234,18 @@ impl Authenticator {
 
     /// Changes a user as these words say, or removes it. False: there is none to remove.
     async fn change(&self, name: &str, words: Option<Vec<String>>) -> Result<bool, ErrandError> {
-        // A cluster that was born a moment ago agrees on that in the next. If not, whoever leads
-        // says why.
-        self.comes_to(|view| view.level >= FeatureLevel::USERS)
-            .await;
+        // A new cluster raises its level within a moment. If not, the leader says why.
+        self.comes_to(|view| view.level >= levels::USERS).await;
         for _ in 0..TRIES_MAX {
             let view = self.view.borrow().clone();
             let was = view.access.users.get(name).cloned();
             let becomes = match &words {
-                None if view.level < FeatureLevel::USERS => return Ok(false),
                 None => None,
                 Some(words) => {
                     let known = users_of(&view).find(name.as_bytes()).cloned();
                     let user = known.map_or_else(|| User::new(name), Arc::unwrap_or_clone);
                     let salt = salt_of(&view.cluster.to_string(), name);
-                    Some(self.changed(user, words.clone(), salt, view.level).await?)
+                    Some(self.changed(user, words.clone(), salt).await?)
                 }
             };
             let ask = RingRequest::SetUser {
@@ -282,7 +279,6 @@ impl Authenticator {
         mut user: User,
         words: Vec<String>,
         salt: [u8; 16],
-        level: FeatureLevel,
     ) -> Result<String, ErrandError> {
         let changed = self.slowly(move || {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -292,13 +288,7 @@ impl Authenticator {
         let user = changed.await?;
         let mut user = user.map_err(|error| refused(&error.to_string()))?;
         user.deny(&self.denied_commands);
-        match user.level() {
-            needed if needed > level.max(FeatureLevel::USERS) => Err(refused(&format!(
-                "these rules need feature level {needed}, but the cluster is at level {level}: \
-                 finish the upgrade first"
-            ))),
-            _ => Ok(user.describe()),
-        }
+        Ok(user.describe())
     }
 
     async fn bound(
@@ -307,27 +297,8 @@ impl Authenticator {
         bytes_max: Option<u64>,
         policy: Option<EvictionPolicy>,
     ) -> Result<(), ErrandError> {
-        // A leader of an older version could not even read the request.
-        if !self
-            .comes_to(|view| view.level >= FeatureLevel::BOUNDS)
-            .await
-        {
-            return Err(refused(
-                "some members do not support database size limits yet: upgrade them first",
-            ));
-        }
-        let has_policies = |view: &ClusterView| view.level >= FeatureLevel::VOLATILE_EVICTION;
         let limit = bytes_max.zip(policy);
-        if matches!(limit, Some((_, EvictionPolicy::Volatile)))
-            && !self.comes_to(has_policies).await
-        {
-            return Err(refused(&format!(
-                "volatile-lru needs feature level {}: finish the upgrade first",
-                FeatureLevel::VOLATILE_EVICTION
-            )));
-        }
-        // Below that level, every limit evicts all keys.
-        let ask = match limit.filter(|_| has_policies(&self.view.borrow())) {
+        let ask = match limit {
             Some((bytes_max, policy)) => RingRequest::SetEviction {
                 database,
                 bytes_max,
@@ -405,7 +376,7 @@ mod tests {
     /// A view in which `app` is described by this line.
     fn view(line: Option<&str>) -> Arc<ClusterView> {
         let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
-        view.level = FeatureLevel::KNOWN;
+        view.level = mds_types::FeatureLevel::KNOWN;
         let users = &mut Arc::make_mut(&mut view.access).users;
         users.extend(line.map(|line| ("app".to_owned(), line.to_owned())));
         Arc::new(view)

@@ -60,8 +60,7 @@ pub trait Cluster: Sync {
     /// Runs batches of different markers, in any order.
     fn run(&self, load: u64, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>>;
 
-    /// Deletes all keys of a database that the load has closed, as `FLUSHDB` does. It needs
-    /// [`State::has_flush`].
+    /// Deletes all keys of a database that the load has closed, as `FLUSHDB` does.
     fn flush(&self, load: u64, database: u8) -> Result<()>;
 
     /// A quorum read of a partition's records. With `load` it includes expired ones.

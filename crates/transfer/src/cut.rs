@@ -41,7 +41,7 @@ pub struct Wanted {
     pub partitions: Option<Vec<u16>>,
     /// Accepts partitions with too few replicas, and leaves out those without any.
     pub whatever_is_left: bool,
-    /// Later cuts will be asked for their changes since this one. It needs feature level 13.
+    /// Later cuts will be asked for their changes since this one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tracks_changes: bool,
 }
@@ -100,7 +100,7 @@ pub struct Tracking {
     pub replicas: u64,
     /// A record with this many copies is in every later cut, until a newer one replaces it.
     pub copies: u8,
-    /// The replicas themselves. Empty below feature level 15.
+    /// The replicas themselves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
     /// The ring changes that may have lost records, which no replica lists.

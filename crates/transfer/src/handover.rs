@@ -178,9 +178,6 @@ impl Handover<'_> {
     /// # Errors
     /// The message says which side accepts writes.
     pub fn run(mut self) -> Result<Outcome> {
-        if !self.cluster.state()?.has_handover {
-            return refuse("a handover needs feature level 14: finish the upgrade first");
-        }
         let earlier = Fence::current(self.cluster)?;
         let fence = match &earlier {
             Some(fence) if self.was_promoted(fence)? => return Ok(Outcome::PromotedEarlier),

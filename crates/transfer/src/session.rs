@@ -381,7 +381,7 @@ impl<'a> Session<'a> {
             note: note.text(),
         };
         let becomes = Some(load.clone());
-        let scope = plan.scope.iter().filter(|_| state.has_prefixes);
+        let scope = plan.scope.iter();
         let prefixes = scope
             .flat_map(|it| &it.closed)
             .map(|it| it.0.to_vec())
@@ -507,7 +507,7 @@ impl<'a> Session<'a> {
     fn empty(&self, keeps_indexes: bool) -> Result<()> {
         let mut loader = self.loader(0, 1);
         let prefix = prefix_of(self.note.scope.as_ref());
-        let can_flush = prefix.is_empty() && self.cluster.state()?.has_flush;
+        let can_flush = prefix.is_empty();
         for keyspace in self.keyspaces() {
             let spares_indexes =
                 keeps_indexes && !indexes_of(&self.records(), keyspace)?.is_empty();

@@ -53,19 +53,19 @@ pub struct State {
     /// Its limit on the size of an element in a database, if databases take large values.
     #[serde(default)]
     pub element_bytes_max: Option<usize>,
-    /// Whether the feature level allows cuts.
+    /// Always true, like the three other flags. The command line of 0.6.0 reads them.
     #[serde(default)]
     pub has_cuts: bool,
     /// A store is damaged that has the only copy of its data, so live reads may give older values.
     #[serde(default)]
     pub is_only_copy_damaged: bool,
-    /// Whether it allows [`Change::prefixes`].
+    /// It allows [`Change::prefixes`].
     #[serde(default)]
     pub has_prefixes: bool,
-    /// Whether it allows `POST /v1/load/flush`.
+    /// It allows `POST /v1/load/flush`.
     #[serde(default)]
     pub has_flush: bool,
-    /// Whether it allows the load of a [handover](crate::handover).
+    /// It allows the load of a [handover](crate::handover). False below feature level 14.
     #[serde(default)]
     pub has_handover: bool,
 }

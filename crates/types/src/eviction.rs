@@ -10,7 +10,7 @@ pub enum EvictionPolicy {
     /// All keys.
     #[serde(rename = "allkeys-lru")]
     AllKeys,
-    /// The keys with a TTL. It needs [`crate::FeatureLevel::VOLATILE_EVICTION`].
+    /// The keys with a TTL.
     #[serde(rename = "volatile-lru")]
     Volatile,
 }

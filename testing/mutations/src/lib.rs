@@ -238,8 +238,6 @@ mutations! {
     SecondRunCounts,
     /// A client that has waited takes two elements, and hears of one.
     ServedTwice,
-    /// A result is stored before its draft is confirmed.
-    DraftNotAwaited,
     /// The outcome of a proposal on several keys is judged by its first key alone.
     FateByFirstKey,
     /// Releasing a write intent also releases the one that it had replaced.
@@ -262,8 +260,6 @@ mutations! {
     // Pub/sub.
     /// A node that has missed messages keeps its subscribers.
     LostMessagesUnreported,
-    /// A node that does not know the feature level yet publishes without counting its messages.
-    EarlyMessagesUncounted,
 
     // The sequencer.
     /// An acceptor accepts a batch below its promise.
@@ -511,7 +507,6 @@ impl Mutation {
                 | Mutation::DismissesNothing
                 | Mutation::WrongClockBelieved
                 | Mutation::DraftBelieved
-                | Mutation::DraftNotAwaited
                 // `crates/node/src/tests/weak_writes.rs` has these.
                 | Mutation::BackgroundIgnoresSilent
                 | Mutation::LocalWritesUnread

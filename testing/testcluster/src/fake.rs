@@ -13,7 +13,7 @@ use mds_testkit::allocations::elsewhere;
 use mds_types::database::{client_key, database_of};
 use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::random::SplitMix64;
-use mds_types::{FeatureLevel, Hlc, NodeId, PartitionId, Record, Version};
+use mds_types::{Hlc, NodeId, PartitionId, Record, Version};
 
 use mds_transfer::wire::{self, Change, Load, Outcome, State};
 use mds_transfer::{Cluster, Error, Keyspace, Live, Page, Result, stored_key};
@@ -175,7 +175,6 @@ impl Inner {
                 page_bytes_max: 500,
                 late_bytes_max: 0,
             }),
-            level: FeatureLevel::KNOWN,
             events: Events::default(),
             growth: Growth::Allowed,
         };
@@ -265,7 +264,7 @@ impl Cluster for Fake {
             partition_count: PARTITIONS,
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: Some(ELEMENT_BYTES_MAX),
-            has_cuts: false,
+            has_cuts: true,
             is_only_copy_damaged: false,
             has_prefixes: true,
             has_flush: true,

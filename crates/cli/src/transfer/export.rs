@@ -118,11 +118,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failure> {
         };
         Ok((done, remark, snapshot.at_ms))
     };
-    let has_cuts = node.state()?.has_cuts;
-    if !has_cuts && !args.no_snapshot {
-        output::note("a snapshot needs feature level 11: each key is read at its own moment");
-    }
-    let (done, remark, at_ms) = match has_cuts && !args.no_snapshot {
+    let (done, remark, at_ms) = match !args.no_snapshot {
         // A server keeps the keys of a lost snapshot, so they could not be replaced.
         true if server.is_some() => read_cut(&node, only.flatten(), 0, write)?,
         true => read_cut(&node, only.flatten(), RESTARTS_MAX, write)?,

@@ -212,7 +212,12 @@ fn library_not_loaded(why: &str) -> Error {
 impl Cluster for Node {
     fn state(&self) -> Result<State> {
         let reply = self.call(&Call::get("/v1/load"), Error::Refused)?;
-        reply.json().map_err(|_| strange("the state of its load"))
+        let state: State = reply.json().map_err(|_| strange("the state of its load"))?;
+        if !state.has_handover {
+            let why = "the cluster is below feature level 14: use the command of its own release";
+            return Err(Error::Refused(why.to_owned()));
+        }
+        Ok(state)
     }
 
     fn change(&self, change: &Change) -> Result<()> {

@@ -10,7 +10,7 @@
 //! 2. A message is delivered only with the offered hash, and then passes the usual checks.
 //! 3. One message is kept for each peer and direction, until it has been idle for [`IDLE_NS`].
 //!    Equal outgoing messages share their memory, and incoming ones take [`BYTES_MAX`] together.
-//! 4. Below feature level 15, only a message that its receiver would drop is offered.
+//! 4. Below [`FeatureLevel::FLOOR`], only a message that its receiver would drop is offered.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +86,7 @@ impl Pieces {
         let Some(id) = swap_id(&mut message.body, 0) else {
             return;
         };
-        let whole_bytes_max = if level() >= Some(FeatureLevel::STATE_IN_PIECES) {
+        let whole_bytes_max = if level() >= Some(FeatureLevel::FLOOR) {
             PIECE_BYTES
         } else {
             CONTROL_MESSAGE_BYTES_MAX - ENVELOPE_BYTES

@@ -4,9 +4,13 @@
 //!
 //! 1. A view is immutable. A change replaces it.
 //! 2. Rings, floors and topology keep their allocations for as long as they are equal.
+//! 3. Below [`FeatureLevel::FLOOR`], no view lets the node serve.
 
 use std::borrow::Cow;
 use std::sync::Arc;
+
+use mds_raft::state::ClusterState;
+use mds_types::{FeatureLevel, NodeId};
 
 use super::local::LocalNode;
 use crate::view::{ClusterView, MemberState, RaftStatus, TransitionView};
@@ -70,6 +74,7 @@ impl ViewPublisher {
             view.config = state.config.clone();
             view.epoch = state.epoch;
             view.level = state.level;
+            view.standing = standing_at_level(key.standing.clone(), view.me, state);
             view.bounds = state.bounds.clone();
             view.former_clusters = state.past.clusters.clone();
             view.has_lost_members = !state.removed.is_empty() || !state.past.is_empty();
@@ -93,6 +98,20 @@ impl ViewPublisher {
             self.view = Arc::new(view);
             self.is_published = false;
         }
+    }
+}
+
+fn standing_at_level(standing: MemberState, me: NodeId, state: &ClusterState) -> MemberState {
+    match standing {
+        MemberState::Active | MemberState::Waiting if state.level < FeatureLevel::FLOOR => {
+            // Raising the level is a part of creating a cluster.
+            if state.level == FeatureLevel::default() && state.is_being_founded_by(me) {
+                MemberState::Joining
+            } else {
+                MemberState::AwaitingUpgrade
+            }
+        }
+        other => other,
     }
 }
 

@@ -26,7 +26,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::slot::{slot_of, tag_of_slot};
-use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version, planted};
+use mds_types::{Body, Collection, Hlc, NodeId, Version, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Profile;
@@ -349,8 +349,6 @@ pub(crate) fn paged(locations: &[&Location]) -> BytesMut {
 pub(crate) struct PageWriter<'a> {
     pub(crate) key: &'a Bytes,
     pub(crate) sizes: Sizes,
-    /// The cluster's feature level.
-    pub(crate) level: FeatureLevel,
     /// The total length of the arguments of the run's writes.
     pub(crate) argument_bytes: usize,
     /// The longest collection without pages.
@@ -379,10 +377,8 @@ impl PageWriter<'_> {
         (elements, bytes): (usize, usize),
         has_pages: bool,
     ) -> bool {
-        let is_strict = match has_pages {
-            true => self.level >= FeatureLevel::PAGED_STRINGS,
-            false => self.keeps_records_short() && bytes > REWRITE_FACTOR * self.argument_bytes,
-        };
+        let is_strict =
+            has_pages || self.keeps_records_short() && bytes > REWRITE_FACTOR * self.argument_bytes;
         let (mut most, mut few) = (self.sizes.whole_bytes_max, FEW);
         // Redis keeps the order of a set only while it is packed. See also `keeps_hash_order`.
         let is_many = elements > PACKED_MAX / (1 + usize::from(has_pages));
@@ -416,14 +412,9 @@ impl PageWriter<'_> {
             && (bytes <= whole_bytes_max || bytes <= self.bytes_max && lengths.all(is_packed))
     }
 
-    /// Whether such a hash can get pages. Otherwise it stays in its record.
-    pub(crate) fn gives_ordered_hashes_pages(&self) -> bool {
-        self.level >= FeatureLevel::ORDERED_HASHES && self.keeps_records_short()
-    }
-
     /// Whether pages are written early, so that the next changes rewrite shorter records.
     pub(crate) fn keeps_records_short(&self) -> bool {
-        self.level >= FeatureLevel::PAGED_STRINGS && self.written.len() < OPTIONAL_PAGES_MAX
+        self.written.len() < OPTIONAL_PAGES_MAX
     }
 
     /// The existing location of a tree or a new one. Writes the owner page if necessary.

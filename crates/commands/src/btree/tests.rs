@@ -34,7 +34,6 @@ impl<E: Entry> Kept<E> {
         assert!(!self.tree.pages.reader.is_short());
         let mut written = Vec::new();
         self.tree.pack_in_pages(&mut PageWriter {
-            level: mds_types::FeatureLevel::KNOWN,
             argument_bytes: 0,
             key: &Bytes::from_static(b"key"),
             sizes: self.sizes,

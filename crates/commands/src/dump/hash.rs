@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use mds_types::FeatureLevel;
 
 use super::{BAD_DATA, OLDEST_VERSION};
 use crate::rdb::{FIELD_EXPIRY_VERSION, Piece, form, put_length, put_string};
@@ -44,12 +43,6 @@ pub(super) fn put(db: &mut WorkingSet, key: &Bytes, fields: Vec<Piece>) -> Resul
         if at_ms.is_none_or(|at_ms| at_ms > db.expired_by_ms()) {
             hash.set(name, value, at_ms);
         }
-    }
-    if hash.expiring_len() > 0 {
-        db.require(
-            FeatureLevel::REDIS_7_4,
-            "RESTORE of a hash with expiring fields",
-        )?;
     }
     db.check_length(hash.bytes())?;
     db.put(key, hash);

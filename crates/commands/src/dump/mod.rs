@@ -227,10 +227,6 @@ fn put_stream(db: &mut WorkingSet, key: &Bytes, stream: Stream) -> Result<(), Re
     if stream.bytes() / 2 > db.restored_bytes_max().max(VALUE_BYTES_MAX) {
         return Err(too_long(db));
     }
-    if stream.has_new_state() {
-        let what = "RESTORE of a stream with idempotent producers or released entries";
-        db.require(mds_types::FeatureLevel::REDIS_7_4, what)?;
-    }
     db.put(key, stream);
     Ok(())
 }

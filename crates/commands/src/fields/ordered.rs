@@ -15,12 +15,10 @@
 //! 2. A stored tree is [small](crate::Sizes::is_small_hash). So one command can read all of it, and
 //!    one round can rewrite it in another form.
 //! 3. A scan returns all fields at once, at any cursor. So it misses none if the form has changed.
-//! 4. This form is written only from [`mds_types::FeatureLevel::ORDERED_HASHES`] on.
 
 use std::cmp::Ordering;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_types::FeatureLevel;
 
 use super::Field;
 use crate::btree::pages::{Location, Opened, PageWriter};
@@ -121,8 +119,7 @@ impl Ordered {
 
     /// Whether the fields may be stored in this form.
     pub(super) fn may_stay(&self, writer: &PageWriter<'_>) -> bool {
-        writer.level >= FeatureLevel::ORDERED_HASHES
-            && writer.sizes.is_small_hash(self.len(), self.bytes())
+        writer.sizes.is_small_hash(self.len(), self.bytes())
     }
 
     /// As [`Tree::pack`].

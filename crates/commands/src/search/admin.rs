@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::FeatureLevel;
 
 use super::catalog::Listed;
 use super::index::Index;
 use super::index::row::Row;
 use super::index::term::Class;
+use super::vector::CodeForm;
 use super::{BUILDING, Definition, shown};
 use crate::call::{Call, Outcome};
 use crate::work::Work;
@@ -64,7 +64,7 @@ pub(super) fn create(call: &mut Call<'_>, work: &Work) -> Outcome {
             .free_number()
             .map_err(|why| call.db.over_limit(why))?,
         is_built: false,
-        is_converted: call.db.level() >= FeatureLevel::VECTOR_OUTLIERS,
+        is_converted: call.db.search.code_form == CodeForm::WithOutliers,
     };
     call.db.check_rights(&listed.definition)?;
     call.db.begin_step();
@@ -81,7 +81,7 @@ pub(super) fn create(call: &mut Call<'_>, work: &Work) -> Outcome {
 pub(super) fn build_step(call: &mut Call<'_>, work: &Work) -> Outcome {
     let catalog = call.db.catalog();
     let has_turn = |listed: &&Listed| catalog.builds.turn.is_none_or(|turn| turn == listed.number);
-    match catalog.unfinished(call.db.level()).find(has_turn) {
+    match catalog.unfinished().find(has_turn) {
         Some(listed) if listed.is_built => call.db.convert_index(listed, work)?,
         Some(listed) => call.db.build_index(listed, work)?,
         None => {}

@@ -9,8 +9,6 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::FeatureLevel;
-
 use super::Catalog;
 
 /// The pause grows by this with each failure in a row, up to a limit.
@@ -47,14 +45,14 @@ impl Failure {
 
 impl Builds {
     /// Gives the turn to the next index. False if all are finished or pause.
-    pub fn choose_turn(&mut self, catalog: &Catalog, level: FeatureLevel, now_ns: u64) -> bool {
+    pub fn choose_turn(&mut self, catalog: &Catalog, now_ns: u64) -> bool {
         let is_due = |number: &u16| {
             self.failures
                 .get_mut(number)
                 .is_none_or(|failure| failure.is_due(now_ns))
         };
         let due = catalog
-            .unfinished(level)
+            .unfinished()
             .map(|listed| listed.number)
             .filter(is_due);
         self.turn = due.min_by_key(|number| (*number <= self.previous, *number));
@@ -80,11 +78,8 @@ impl Builds {
 
     /// Forgets the indexes that are finished or dropped.
     pub fn retain_unfinished(&mut self, catalog: &Catalog) {
-        self.failures.retain(|number, _| {
-            catalog
-                .unfinished(FeatureLevel::KNOWN)
-                .any(|listed| listed.number == *number)
-        });
+        self.failures
+            .retain(|number, _| catalog.unfinished().any(|listed| listed.number == *number));
     }
 
     /// The error of a build whose steps keep failing.

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_types::{Body, Collection, FeatureLevel};
+use mds_types::{Body, Collection};
 
 use super::{Builds, Definition};
 use crate::Refusal;
@@ -59,16 +59,15 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// Whether it has to be built, or can be converted at this level.
-    fn is_unfinished(&self, level: FeatureLevel) -> bool {
+    /// Whether it has to be built, or converted.
+    fn is_unfinished(&self) -> bool {
         let has_vectors = || {
             self.definition
                 .fields
                 .iter()
                 .any(|field| field.space().is_some())
         };
-        !self.is_built
-            || !self.is_converted && level >= FeatureLevel::VECTOR_OUTLIERS && has_vectors()
+        !self.is_built || !self.is_converted && has_vectors()
     }
 
     /// The key of the index's record.
@@ -153,15 +152,13 @@ impl Catalog {
         self.listed.iter().any(|index| !index.is_built)
     }
 
-    /// Whether an index needs a further [step](super::BUILD_STEP) at this level.
-    pub fn needs_steps(&self, level: FeatureLevel) -> bool {
-        self.unfinished(level).next().is_some()
+    /// Whether an index needs a further [step](super::BUILD_STEP).
+    pub fn needs_steps(&self) -> bool {
+        self.unfinished().next().is_some()
     }
 
-    pub(super) fn unfinished(&self, level: FeatureLevel) -> impl Iterator<Item = &Listed> {
-        self.listed
-            .iter()
-            .filter(move |index| index.is_unfinished(level))
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Listed> {
+        self.listed.iter().filter(|index| index.is_unfinished())
     }
 
     pub(super) fn find(&self, name: &[u8]) -> Option<&Listed> {

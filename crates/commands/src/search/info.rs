@@ -3,7 +3,7 @@
 //! **Invariant**: `FT.INFO` has the fields of RediSearch 2.10 in their order, because some clients
 //! read them by position. A statistic that is not kept here is 0.
 
-use mds_types::{Collection, FeatureLevel};
+use mds_types::Collection;
 
 use super::definition::{FLAGS, Field, Kind};
 use super::index::Index;
@@ -82,11 +82,6 @@ pub(super) fn info(call: &mut Call<'_>, work: &Work) -> Outcome {
     let listed = call.db.listed(call.word(1))?.ok_or("Unknown index name")?;
     let definition = &*listed.definition;
     let catalog = call.db.catalog();
-    let cursor_stats = if call.db.level() >= FeatureLevel::CURSOR_STATS {
-        "cursor_stats"
-    } else {
-        "cursors"
-    };
     let view = View::open(call.db, &listed, work)?;
     let index = &view.index;
     let failures = view.places(&starting_with(Class::Failed.term(0)))?;
@@ -143,7 +138,7 @@ pub(super) fn info(call: &mut Call<'_>, work: &Work) -> Outcome {
         ("number_of_uses", ZERO),
         ("cleaning", ZERO),
         ("gc_stats", constant_map(&GC_STATS, &Reply::double(0.0))),
-        (cursor_stats, constant_map(&CURSOR_STATS, &ZERO)),
+        ("cursor_stats", constant_map(&CURSOR_STATS, &ZERO)),
     ]);
     if let StopWords::Custom(words) = &definition.stop_words {
         all.push((

@@ -17,6 +17,7 @@ use super::catalog::Listed;
 use super::document::Document;
 use super::index::Index;
 use super::index::entries::Entries;
+use super::vector::CodeForm;
 use super::{CATALOG_KEY, Catalog, DAMAGED, Definition};
 use crate::value::{Data, Value};
 use crate::work::{WORK_BYTES_MAX, Work};
@@ -53,6 +54,8 @@ pub(crate) struct SearchState {
     pub(super) patterns: Option<Vec<Bytes>>,
     /// See [`WorkingSet::needs_sequencer`].
     pub(crate) needs_sequencer: bool,
+    /// The form of new codes. Only the tests of the conversion change it.
+    pub(super) code_form: CodeForm,
 }
 
 impl WorkingSet {
@@ -129,7 +132,7 @@ impl WorkingSet {
             key,
             document,
             definition,
-            self.level(),
+            self.search.code_form,
             &self.begin_work(WORK_BYTES_MAX),
         ))
     }

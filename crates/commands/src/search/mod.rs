@@ -18,8 +18,8 @@
 //! **Invariants**
 //!
 //! 1. The entries of a document are a function of its record and the definition, not of the time.
-//!    Only the form of a vector's code and of a wide field depend on the feature level and the free
-//!    memory, and neither changes a result.
+//!    Only the form of a vector's code depends on the release that wrote it, and that of a wide
+//!    field on the free memory. Neither changes a result.
 //! 2. An execution that changes a record changes these entries too, so both are in one batch.
 //! 3. A query sees all earlier writes, and nothing that has expired.
 //! 4. A query is complete or fails. That includes an index that is still being built, documents
@@ -45,8 +45,6 @@ pub(crate) mod tests;
 mod text;
 mod vector;
 mod verify;
-
-use mds_types::FeatureLevel;
 
 pub use self::admin::DROPPED_MEANWHILE;
 pub use self::builds::Builds;
@@ -95,26 +93,24 @@ fn run(call: &mut Call<'_>, function: fn(&mut Call<'_>, &Work) -> Outcome) -> Ou
     outcome
 }
 
-const LEVEL: FeatureLevel = FeatureLevel::JSON_AND_SEARCH;
-
 pub(crate) const COMMANDS: &[Spec] = commands! { Search:
     "FT.AGGREGATE" -3 [READONLY] NO_KEYS => |call| run(call, aggregate::aggregate),
-        "Groups, filters and sorts the matches of a query", handler: Handler::Search, level: LEVEL;
+        "Groups, filters and sorts the matches of a query", handler: Handler::Search;
     "FT.CREATE" -5 [WRITE DENYOOM] NO_KEYS => |call| run(call, admin::create),
-        "Creates an index on hashes or JSON documents", handler: Handler::Search, level: LEVEL;
+        "Creates an index on hashes or JSON documents", handler: Handler::Search;
     "FT.DROPINDEX" -2 [WRITE] NO_KEYS => |call| run(call, admin::drop_index),
-        "Deletes an index, and with DD its documents", handler: Handler::Search, level: LEVEL,
+        "Deletes an index, and with DD its documents", handler: Handler::Search,
         categories: &[Acl::SEARCH, Acl::DANGEROUS];
     "FT.INFO" 2 [READONLY] NO_KEYS => |call| run(call, info::info),
-        "Describes an index", handler: Handler::Search, level: LEVEL;
+        "Describes an index", handler: Handler::Search;
     "FT.SEARCH" -3 [READONLY] NO_KEYS => |call| run(call, results::search),
-        "Returns the documents that match a query", handler: Handler::Search, level: LEVEL;
+        "Returns the documents that match a query", handler: Handler::Search;
     "FT._LIST" 1 [READONLY] NO_KEYS => |call| run(call, info::list),
-        "Lists the indexes of the database", handler: Handler::Search, level: LEVEL;
+        "Lists the indexes of the database", handler: Handler::Search;
     "MDS.BUILDINDEX" 1 [WRITE DENYOOM INTERNAL] NO_KEYS => |call| run(call, admin::build_step),
-        "Adds some existing documents to a new index", level: LEVEL;
+        "Adds some existing documents to a new index";
     "MDS.DROPINDEX" -3 [WRITE INTERNAL] NO_KEYS => |call| run(call, admin::drop_step),
-        "Deletes some documents of an index, and with the last one the index", level: LEVEL;
+        "Deletes some documents of an index, and with the last one the index";
     "MDS.CONFINED" -3 [INTERNAL] NO_KEYS => rights::run_confined,
-        "Runs a command on the indexes that some key patterns cover", level: LEVEL;
+        "Runs a command on the indexes that some key patterns cover";
 };

@@ -16,10 +16,9 @@
 //!
 //! 1. [`Probe::distance`] is within [`Probe::bounds`] and [`Probe::close_bounds`] of
 //!    the vector's code.
-//! 2. No code has outliers below [`FeatureLevel::VECTOR_OUTLIERS`]. An index may mix both forms.
+//! 2. An index may mix both [forms](CodeForm) of codes.
 
 use bytes::{Buf, BufMut};
-use mds_types::FeatureLevel;
 
 pub(super) const DIMENSIONS_MAX: usize = 4_096;
 
@@ -166,11 +165,20 @@ fn outliers_of(vector: &[f32]) -> Vec<usize> {
     Vec::from_iter((0..vector.len()).filter(|dimension| vector[*dimension].abs() > limit))
 }
 
-pub(super) fn put_code(vector: &[f32], level: FeatureLevel, out: &mut Vec<u8>) {
-    let outliers = if level >= FeatureLevel::VECTOR_OUTLIERS {
-        outliers_of(vector)
-    } else {
-        Vec::new()
+/// How a vector is encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum CodeForm {
+    /// Its largest components are listed separately.
+    #[default]
+    WithOutliers,
+    /// As release 0.5.0 has stored it.
+    Plain,
+}
+
+pub(super) fn put_code(vector: &[f32], form: CodeForm, out: &mut Vec<u8>) {
+    let outliers = match form {
+        CodeForm::WithOutliers => outliers_of(vector),
+        CodeForm::Plain => Vec::new(),
     };
     let mut others = vector.to_vec();
     for dimension in &outliers {

@@ -42,9 +42,15 @@ impl WorkingSet {
                 if let Some(document) = &document
                     && !stored.has_codes(fresh.next_number, &entries)
                 {
-                    // Its codes may be from a level without outliers.
+                    // Its codes may not be converted yet.
                     let work = self.begin_work(WORK_BYTES_MAX);
-                    entries = Entries::of(key, document, definition, super::LEVEL, &work);
+                    entries = Entries::of(
+                        key,
+                        document,
+                        definition,
+                        super::vector::CodeForm::Plain,
+                        &work,
+                    );
                 }
                 fresh.update(definition, key, Some(entries));
             }

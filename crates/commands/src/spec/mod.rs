@@ -12,7 +12,6 @@ mod flags;
 mod keys;
 
 use bytes::Bytes;
-use mds_types::FeatureLevel;
 
 pub use self::flags::{CATEGORIES, Categories, Flags, Group};
 pub use self::keys::{Channels, Keys, Need, Places};
@@ -23,9 +22,6 @@ use crate::{Handler, Refusal, Reply, Stored};
 
 /// Finds what a command does with its keys, if its options make that differ from its row.
 type Access = fn(&[Bytes]) -> Option<Need>;
-
-/// Names an option among these words that needs [`FeatureLevel::REDIS_7_4`].
-type NewOption = fn(&[Bytes]) -> Option<&'static str>;
 
 /// Parses a command as a form of `SET`.
 type AsSet = fn(&[Bytes]) -> Result<Set<'_>, Refusal>;
@@ -49,8 +45,6 @@ pub struct Spec {
     pub summary: &'static str,
     /// The arguments of a subcommand, for `HELP`.
     pub syntax: &'static str,
-    /// The feature level that the cluster needs for it.
-    pub level: FeatureLevel,
     /// Its subcommands.
     pub subcommands: &'static [Spec],
     /// How the RESP front-end serves it.
@@ -60,7 +54,6 @@ pub struct Spec {
     /// ACL categories that replace the one of its group.
     pub(crate) categories: &'static [Categories],
     pub(crate) access: Option<Access>,
-    pub(crate) new_option: Option<NewOption>,
     /// Recognizes the calls of a write command that only read.
     pub(crate) only_reads: Option<fn(&[Bytes]) -> bool>,
     /// Marks the forms of `SET`, which can be [blind writes](Spec::blind_write).
@@ -100,7 +93,6 @@ pub(crate) use commands;
 
 /// The names that are in scope in a row.
 pub(crate) mod row {
-    pub(crate) use mds_types::FeatureLevel;
 
     pub(crate) use super::keys::shorthand::*;
     pub(crate) use super::{Categories as Acl, Channels};
@@ -118,13 +110,11 @@ impl Spec {
         group: Group::Generic,
         summary: "",
         syntax: "",
-        level: FeatureLevel::FIRST,
         subcommands: &[],
         handler: Handler::Keyed,
         id: 0,
         categories: &[],
         access: None,
-        new_option: None,
         only_reads: None,
         set: None,
         run: None,
@@ -191,27 +181,6 @@ impl Spec {
                 Err(format!("ERR unknown subcommand '{unknown}'. Try {name} HELP.").into())
             }
             _ => Ok(row),
-        }
-    }
-
-    /// Checks that all nodes of a cluster at this feature level know the command and its options.
-    /// `words` is called only during an upgrade.
-    ///
-    /// # Errors
-    /// The error reply.
-    pub fn check_level<W: AsRef<[Bytes]>>(
-        &self,
-        level: FeatureLevel,
-        words: impl FnOnce() -> W,
-    ) -> Result<(), Refusal> {
-        require(level, self.level, self.name)?;
-        let new_option = self.new_option.filter(|_| level < FeatureLevel::REDIS_7_4);
-        match new_option.and_then(|find| find(words().as_ref())) {
-            Some(option) => {
-                let what = format!("{} {option}", self.name);
-                require(level, FeatureLevel::REDIS_7_4, &what)
-            }
-            None => Ok(()),
         }
     }
 
@@ -325,22 +294,6 @@ impl Spec {
         )
         .into()
     }
-}
-
-/// Refuses `what` if the cluster's `level` is below the one that it needs.
-pub(crate) fn require(
-    level: FeatureLevel,
-    needed: FeatureLevel,
-    what: &str,
-) -> Result<(), Refusal> {
-    if level >= needed {
-        return Ok(());
-    }
-    Err(format!(
-        "ERR {what} needs feature level {needed}, but the cluster is at level {level}: \
-        finish the upgrade first"
-    )
-    .into())
 }
 
 impl std::fmt::Debug for Spec {

@@ -55,8 +55,6 @@ fn a_string_stays_one_record_if_pages_would_not_help() {
         db.set_growth(Growth::Refused);
         db.run(&split("EXPIRE k 7")).is_ok()
     });
-    bench.level = Some(FeatureLevel::REDIS_7_4);
-    check_on(&mut bench, "EXPIRE k 9 -> 1");
     assert_eq!(bench.keys.len(), 1);
 }
 

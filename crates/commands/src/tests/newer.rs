@@ -17,38 +17,6 @@ fn with_two_groups() -> Bench {
 }
 
 #[test]
-fn they_are_refused_until_all_nodes_know_them() {
-    let mut bench = with_two_groups();
-    let new = "MSETEX 1 a b|INCREX n|XDELEX x IDS 1 9|XACKDEL x g IDS 1 9|XNACK x g FAIL IDS 1 1
-        XCFGSET x IDMP-MAXSIZE 5|XIDMPRECORD x p i 1|XADD x KEEPREF * f v|XADD x IDMP p j * f v
-        XADD x MAXLEN 9 idmpauto p * f v|XTRIM x MAXLEN 9 ACKED|XREAD STREAMS x +|COPY a b DB 0
-        XREADGROUP GROUP g c CLAIM 0 STREAMS x >|BITOP DIFF d a b|BITOP one d a|BITCOUNT a 0
-        ZUNION 1 z AGGREGATE COUNT|ZINTERSTORE z 1 z AGGREGATE COUNT|ZSCAN z 0 NOSCORES
-        GEOSEARCH z BYPOLYGON 3 0 0 0 1 1 1|GEOSEARCHSTORE y z BYPOLYGON 3 0 0 0 1 1 1";
-    for command in new.split(['|', '\n']).map(str::trim) {
-        bench.level = Some(FeatureLevel(7));
-        let refusal = show(&bench.run(&split(command)));
-        assert!(refusal.contains("needs feature level 8"), "{command}");
-        bench.level = None;
-        let reply = bench.run(&split(command));
-        assert!(!matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
-    }
-    // Their words are still good as data.
-    bench.level = Some(FeatureLevel(7));
-    let old = "XADD x * ACKED IDMP|XREAD STREAMS + 0|ZUNION 2 AGGREGATE COUNT|BITOP OR DIFF ONE
-        XGROUP CREATE x CLAIM 0|XREADGROUP GROUP CLAIM CLAIM STREAMS x >";
-    for command in old.split(['|', '\n']).map(str::trim) {
-        let reply = bench.run(&split(command));
-        assert!(!matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
-    }
-    let Reply::Bulk(dump) = bench.run(&split("DUMP x")) else {
-        panic!("no dump");
-    };
-    let restore = [split("RESTORE copy 0"), vec![dump]].concat();
-    assert!(show(&bench.run(&restore)).contains("needs feature level 8"));
-}
-
-#[test]
 fn strings_with_conditions_and_bounds() {
     check(
         r#"MSETEX 2 a 1 b 2 EX 10 -> 1

@@ -190,25 +190,14 @@ fn long_values_keep_their_order_while_the_hash_is_small() {
 }
 
 #[test]
-fn below_level_14_an_ordered_hash_is_one_record() {
-    let mut bench = Bench::default();
-    let mut fields = Pairs::new();
-    for (level, added, layout) in [
-        (13, 0..300, Layout::Record),
-        (14, 300..301, Layout::Ordered),
-        // A node may learn of the level later than another.
-        (13, 301..302, Layout::Record),
-    ] {
-        bench.level = Some(FeatureLevel(level));
-        ask(&mut bench, "DEL e");
-        for number in 0..200 {
-            ask(&mut bench, &format!("HSETEX e EX 9 FIELDS 1 {number} v"));
-        }
-        fields.extend(fill(&mut bench, added, 60));
-        assert_eq!(layout_of(&bench), layout);
-        assert_eq!(bench.trees_of("e") > 0, layout == Layout::Ordered);
-        assert_order(&mut bench, &fields);
-    }
+fn a_long_hash_in_one_record_keeps_its_order_when_it_gets_pages() {
+    let mut bench = Bench::without_pages();
+    let mut fields = fill(&mut bench, 0..300, 60);
+    assert_eq!(layout_of(&bench), Layout::Record);
+    bench.sizes = Bench::default().sizes;
+    fields.extend(fill(&mut bench, 300..301, 60));
+    assert_eq!(layout_of(&bench), Layout::Ordered);
+    assert_order(&mut bench, &fields);
 }
 
 #[test]
@@ -292,7 +281,6 @@ fn a_damaged_root_causes_no_panic() {
         damaged[below(record.len())] = [0, 1, 4, 0x80, 0xff][below(5)];
         damaged.truncate(record.len() - below(2) * below(record.len()));
         let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
-        db.set_level(FeatureLevel::KNOWN);
         for (key, stored) in &bench.keys {
             let mut found = Found {
                 body: stored.body.clone(),

@@ -39,15 +39,11 @@ fn a_job_costs_about_the_same_in_a_queue_of_any_length() {
 }
 
 #[test]
-fn a_list_stays_in_its_record_while_that_is_cheap_or_older_nodes_run() {
+fn a_list_stays_in_its_record_while_that_is_cheap() {
     let elements = format!(" {}", "e".repeat(200)).repeat(70);
     let mut bench = Bench::default();
     run(&mut bench, &format!("RPUSH q{elements}"));
     assert_eq!(bench.trees_of("q"), 0);
-    bench.level = Some(FeatureLevel::REDIS_7_4);
-    run(&mut bench, "RPOP q");
-    assert_eq!(bench.trees_of("q"), 0);
-    bench.level = None;
     run(&mut bench, "RPOP q");
     assert_eq!(bench.trees_of("q"), 1);
 }
@@ -183,16 +179,13 @@ fn a_small_field_costs_about_the_same_beside_a_field_of_any_length() {
 #[test]
 fn a_delivery_costs_about_the_same_with_any_number_of_consumers() {
     for count in [1_000, 10_000] {
-        let mut bench = Bench {
-            level: Some(FeatureLevel::REDIS_7_4),
-            ..Bench::default()
-        };
+        let mut bench = Bench::without_pages();
         run(&mut bench, "XGROUP CREATE x g $ MKSTREAM");
         let name = |number: usize| format!("consumer-{:020}", number * 7_919 % count);
         let create = |number| split(&format!("XGROUP CREATECONSUMER x g {}", name(number)));
         bench.vote(|db| (0..count).for_each(|number| drop(db.run(&create(number)))));
         assert_eq!(bench.trees_of("x"), 0);
-        bench.level = None;
+        bench.sizes = Bench::default().sizes;
         run(&mut bench, "XADD x 1-0 a b");
         let cost = cost(&mut bench, 200, |bench, number| {
             let id = format!("2-{number}");

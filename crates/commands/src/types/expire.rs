@@ -110,7 +110,7 @@ fn change_expiry(db: &mut WorkingSet, key: &Bytes, at_ms: Option<u64>) {
     {
         let data = data.clone();
         let is_as_stored = db.version(key).is_some();
-        if is_as_stored && db.has_paged_strings() && db.growth() == Growth::Allowed {
+        if is_as_stored && db.growth() == Growth::Allowed {
             move_into_pages(db, key, data);
         }
     }

@@ -1,8 +1,8 @@
 //! Commands on keys of any type, and on several strings.
 
 use bytes::Bytes;
+use mds_types::Collection;
 use mds_types::database::DATABASE_COUNT;
-use mds_types::{Collection, FeatureLevel};
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, flag};
@@ -192,9 +192,7 @@ fn renamenx(call: &mut Call<'_>) -> Outcome {
 /// Refuses any database but the command's own.
 fn check_database(call: &Call<'_>, index: usize) -> Result<(), Refusal> {
     match u8::try_from(call.integer(index)?) {
-        Ok(database) if database == call.db.teller.database => {
-            call.db.require(FeatureLevel::REDIS_7_4, "COPY DB")
-        }
+        Ok(database) if database == call.db.teller.database => Ok(()),
         Ok(..DATABASE_COUNT) => {
             Err("ERR COPY to another database is not supported, because it cannot be atomic".into())
         }

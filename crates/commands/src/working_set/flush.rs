@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::FeatureLevel;
 
 use super::{Cell, Found, Source, WorkingSet};
 use crate::args::{Args, SYNTAX_ERROR};
@@ -67,11 +66,6 @@ impl WorkingSet {
     /// The error reply. Nothing has changed then.
     pub fn flush(&mut self, flushall: Option<u64>) -> Result<Reply, Refusal> {
         self.begin_write(|| false)?;
-        self.require(
-            FeatureLevel::RELOADS,
-            "FLUSHDB in a script or a transaction",
-        )
-        .map_err(|why| self.over_limit(why))?;
         self.require_sequencer().map_err(|_| NEEDS_DATABASE)?;
         let before = self.before_flush.get_or_insert(BeforeFlush {
             source: self.source.replace(Rc::new(Empty)),

@@ -13,7 +13,6 @@
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet};
 use mds_testkit::client::Client;
-use mds_types::FeatureLevel;
 
 use super::random::Random;
 use super::{Change, Value, apply_at, apply_in};
@@ -66,9 +65,13 @@ impl Pair {
             _ => None,
         };
         let before = self.current.take();
-        // At this level a long string is one value, which can be compared. Later it has pages.
+        // A string without pages is one value, which can be compared.
         let mut db = WorkingSet::new(now_ms, BYTES_MAX, 0);
-        db.set_level(FeatureLevel::REDIS_7_4);
+        let sizes = mds_commands::Sizes {
+            whole_bytes_max: 1 << 30,
+            ..Default::default()
+        };
+        db.set_trees(Default::default(), sizes);
         let (change, our_reply) = apply_in(db, words, &[("k", before.as_ref())]);
         let ours = match change {
             Change::Nothing => before.clone(),

@@ -7,7 +7,7 @@
 //!
 //! 1. A report says only what the ledger in force says, or what passes under this version of the
 //!    rings have shown. After a restart, the passes resume from their checkpoint in the ledger.
-//! 2. Nothing is sent or recorded below [`FeatureLevel::FULL_REPAIR`], or by an excluded replica.
+//! 2. Nothing is sent or recorded by an excluded replica.
 //! 3. A partition has one page in flight, and a node [`PAGES_MAX`]. Pages share the pace of copies
 //!    and repairs, also if they are equal.
 //! 4. Where no replica lacks rows, nothing is sent.
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use mds_protocol::full_repair::{Decision, FullRepair, Report, Situation};
 use mds_protocol::pass::Position;
 use mds_storage::store::{Checkpoint, CheckpointScope, Ledger, PartitionState, Settlement};
-use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingStage, TopologyVersion};
+use mds_types::{Epoch, NodeId, PartitionId, RingStage, TopologyVersion};
 
 use super::settling::may_settle;
 use super::{AntiEntropy, Context, is_moving, settled_of};
@@ -82,13 +82,11 @@ impl Running {
             return;
         }
         self.pages_since_checkpoint = 0;
-        if cx.view.level >= FeatureLevel::BULK_COPIES {
-            let checkpoint = Checkpoint {
-                scope: self.scope(ring),
-                positions: self.repair.positions(),
-            };
-            cx.order(LedgerOrder::Checkpoint(partition, checkpoint));
-        }
+        let checkpoint = Checkpoint {
+            scope: self.scope(ring),
+            positions: self.repair.positions(),
+        };
+        cx.order(LedgerOrder::Checkpoint(partition, checkpoint));
     }
 
     fn bytes_left(&self) -> u64 {
@@ -344,8 +342,7 @@ impl AntiEntropy {
 
 /// The others do not pull from an excluded replica, so its passes would prove nothing.
 fn takes_part(cx: &Context<'_>) -> bool {
-    let is_excluded = cx.rings.rings().excluded.contains(&cx.view.me);
-    cx.view.level >= FeatureLevel::FULL_REPAIR && !is_excluded
+    !cx.rings.rings().excluded.contains(&cx.view.me)
 }
 
 /// The epoch up to which a ring change needs a partition to be verified; zero if none does. `None`

@@ -22,15 +22,12 @@
 //! A restart chooses a new fence. A node serves only after Raft has recorded its start, so its
 //! epoch then covers all its earlier starts. The pages that came under the old fence still count,
 //! because a further loss would have wiped the partition with its checkpoint.
-//!
-//! Below [`FeatureLevel::SELF_REPAIR`], sources do not know the fence. The refill then begins at
-//! once, and reads the replicas that it can reach.
 
 use std::collections::BTreeMap;
 
 use mds_protocol::pass::{Position, Positions};
 use mds_storage::store::{Ledger, PartitionState};
-use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingUse, planted};
+use mds_types::{Epoch, NodeId, PartitionId, RingUse, planted};
 
 use super::Context;
 use crate::CLOSED_BEHIND;
@@ -42,7 +39,7 @@ pub(super) struct Fences(BTreeMap<PartitionId, Epoch>);
 impl Fences {
     /// Gives each lost partition a fence.
     pub(super) fn update(&mut self, cx: &Context<'_>, ledger: &Ledger) {
-        if cx.view.level < FeatureLevel::SELF_REPAIR || planted!(RefillCountsEarly) {
+        if planted!(RefillCountsEarly) {
             return;
         }
         for (partition, entry) in ledger.partitions() {
@@ -84,11 +81,7 @@ pub(super) fn is_refill(cx: &Context<'_>, partition: PartitionId) -> bool {
 }
 
 /// Whether a refill has read enough of the other replicas.
-pub(super) fn is_complete(cx: &Context<'_>, positions: &Positions, others: &[NodeId]) -> bool {
-    let is_strict = cx.view.level >= FeatureLevel::SELF_REPAIR;
+pub(super) fn is_complete(positions: &Positions, others: &[NodeId]) -> bool {
     let is_read = |node: &NodeId| positions.get(node) == Some(&Position::End);
-    let mut needed = others
-        .iter()
-        .filter(|node| is_strict || cx.is_usable(**node));
-    positions.keys().any(is_read) && (needed.all(is_read) || planted!(RefillFromOneSource))
+    positions.keys().any(is_read) && (others.iter().all(is_read) || planted!(RefillFromOneSource))
 }

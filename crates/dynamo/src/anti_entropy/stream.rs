@@ -65,7 +65,7 @@ mod window;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_storage::store::{Ledger, PartitionState, Settlement};
-use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingStage, RingUse};
+use mds_types::{Epoch, NodeId, PartitionId, RingStage, RingUse};
 
 use self::copy::{Milestone, PartitionCopy, watermark_of};
 pub(super) use self::cursors::{Cursors, Turn};
@@ -342,10 +342,9 @@ impl AntiEntropy {
     fn record(&mut self, cx: &mut Context<'_>, partition: PartitionId, milestone: Milestone) {
         match milestone {
             Milestone::Copied(key) => cx.order(LedgerOrder::AdvanceStreams(vec![(partition, key)])),
-            Milestone::Refilled(checkpoint) if is_bulk(cx) => {
+            Milestone::Refilled(checkpoint) => {
                 cx.order(LedgerOrder::Checkpoint(partition, checkpoint))
             }
-            Milestone::Refilled(_) => {}
             Milestone::Whole => {
                 let streams = &mut self.streams;
                 if streams.finished.is_empty() {
@@ -380,17 +379,13 @@ impl AntiEntropy {
     }
 }
 
-fn is_bulk(cx: &Context<'_>) -> bool {
-    cx.view.level >= FeatureLevel::BULK_COPIES
-}
-
 /// Whether a copy needs no further pass.
 fn is_whole(cx: &Context<'_>, copy: &PartitionCopy) -> bool {
     if !copy.is_refill {
         return copy.has_all_settled();
     }
     let others = other_replicas(cx, copy.watermark.partition);
-    super::refill::is_complete(cx, copy.positions(), &others)
+    super::refill::is_complete(copy.positions(), &others)
 }
 
 /// Whether a partition that is not here belongs here: this node gains it, or has wiped it as

@@ -6,13 +6,11 @@
 //!
 //! **Invariant**: of each key, a listing shows what a read with the same R could have found while
 //! the listing ran.
-//!
-//! Below feature level 13 replicas send whole records and tombstones, and nothing is unconfirmed.
 
 use bytes::Bytes;
 use mds_protocol::quorum::{AbsenceRule, Shortfall};
+use mds_types::Record;
 use mds_types::database::database_of;
-use mds_types::{FeatureLevel, Record};
 
 use super::merge::PageMerge;
 use crate::api::Outcome;
@@ -21,15 +19,10 @@ use crate::net::exchange::{ReplicaPage, ReplicaRequest};
 use crate::replica::PAGE_RECORDS_MAX;
 use crate::wire::KeySelection;
 
-/// The records that a replica is asked for at least, if it sends tombstones too.
-const UNSELECTED_RECORDS_MIN: u32 = 512;
-
 /// A listing in flight.
 pub(crate) struct Listing {
     asked: KeyListing,
     hash_bits: u32,
-    /// Whether replicas understand a [`KeySelection`].
-    is_selective: bool,
     /// The page so far.
     headers: Vec<Record>,
     next: Option<Bytes>,
@@ -42,11 +35,10 @@ impl Listing {
         self.asked.database.is_some()
     }
 
-    pub(super) fn new(asked: KeyListing, partition_count: u16, level: FeatureLevel) -> Listing {
+    pub(super) fn new(asked: KeyListing, partition_count: u16) -> Listing {
         Listing {
             hash_bits: hash_bits(asked.database.map_or(partition_count, |_| 1)),
             asked,
-            is_selective: level >= FeatureLevel::KEY_LISTINGS,
             headers: Vec::new(),
             next: None,
             unconfirmed: Vec::new(),
@@ -61,10 +53,6 @@ impl Listing {
             Goal::Cursor(hash) => (PAGE_RECORDS_MAX, hash),
         };
         let (partition, after) = (self.asked.partition, self.asked.after.clone());
-        if !self.is_selective {
-            let after = after.max(key_before(&self.asked.prefix));
-            return ReplicaRequest::scan(partition, after, limit.max(UNSELECTED_RECORDS_MIN), None);
-        }
         let selection = KeySelection {
             prefix: self.asked.prefix.clone(),
             database: self.asked.database.map(u32::from),
@@ -138,7 +126,6 @@ impl Listing {
             true => merge.end.clone().filter(|end| self.continues_after(end)),
             false => self.next.clone(),
         };
-        let may_lack_tombstones = self.is_selective && is_first_round;
 
         let (mut headers, mut unconfirmed) = (Vec::new(), Vec::new());
         let mut last: Option<&Bytes> = None;
@@ -147,7 +134,7 @@ impl Listing {
                 continue;
             }
             let is_shown = |it: &&Record| merge.flushes.is_visible_key(it, wall_ms);
-            let shown = match may_lack_tombstones && merge.held().iter().any(Option::is_none) {
+            let shown = match is_first_round && merge.held().iter().any(Option::is_none) {
                 true => None,
                 false => match merge.newest()?.filter(is_shown) {
                     None => continue,
@@ -169,13 +156,4 @@ impl Listing {
         (self.unconfirmed, self.next) = (unconfirmed, next);
         Ok(())
     }
-}
-
-/// A key shortly before all that have this prefix; `None` for the start of the partition.
-fn key_before(prefix: &[u8]) -> Option<Bytes> {
-    let key = match prefix.split_last()? {
-        (0, front) => front.to_vec(),
-        (last, front) => [front, &[last - 1, u8::MAX]].concat(),
-    };
-    (!key.is_empty()).then(|| key.into())
 }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mds_protocol::quorum::ReplicaSet;
 use mds_types::limits::REPLICAS_MAX;
-use mds_types::{FeatureLevel, NodeId, planted};
+use mds_types::{NodeId, planted};
 
 use super::Pending;
 use crate::api::Now;
@@ -72,7 +72,7 @@ impl Core {
     /// Whether writes to other regions go through relays.
     #[inline]
     pub(super) fn uses_relays(&self) -> bool {
-        !self.rings.config().regions.is_empty() && self.view.level >= FeatureLevel::REGIONS
+        !self.rings.config().regions.is_empty()
     }
 
     /// Sends a new write through a relay in each other region. Returns the replicas that it has

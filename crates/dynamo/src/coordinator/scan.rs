@@ -140,7 +140,7 @@ impl Core {
         if let Goal::Page { limit, .. } = asked.goal {
             check_limit(limit)?;
         }
-        let listing = Listing::new(asked.clone(), self.rings.partition_count(), self.view.level);
+        let listing = Listing::new(asked.clone(), self.rings.partition_count());
         let subject = Subject::Keys(Box::new(listing));
         self.begin_question(
             hooks,

@@ -13,7 +13,7 @@
 
 use bytes::Bytes;
 use mds_protocol::sequence::is_flushed;
-use mds_types::{FeatureLevel, Hlc, NodeId, Record, RingStage};
+use mds_types::{Hlc, NodeId, Record, RingStage};
 
 use super::read::has_expiry;
 use super::{OpKind, Pending};
@@ -88,7 +88,6 @@ impl Core {
             && config.read_quorum + config.write_quorum > config.replicas
             && self.rings.stage() == RingStage::Stable
             && self.rings.rings().lost.is_none()
-            && self.view.level >= FeatureLevel::BATCHED_REQUESTS
             && nodes.all(|node| self.is_usable(node) && self.is_prompt(node))
             && !self.traces.are_wanted(now)
     }

@@ -8,9 +8,7 @@
 
 use bytes::Bytes;
 use mds_protocol::quorum::{ReplicaSet, WriteQuorum, check_quorum};
-use mds_types::{
-    Body, Epoch, FeatureLevel, Hlc, HlcError, Quorum, Record, StampKind, Version, planted,
-};
+use mds_types::{Body, Epoch, Hlc, HlcError, Quorum, Record, StampKind, Version, planted};
 
 use super::large_writes::COUNTED_BYTES_MIN;
 use super::write_acks::{Refusals, WriteOp, WriteState};
@@ -89,8 +87,8 @@ pub enum Writer {
         link: LinkId,
         /// The id of its request.
         id: u64,
-        /// Opaque to the store. [`Hooks::take_write`] gets them back.
-        flags: [bool; 2],
+        /// Opaque to the store. [`Hooks::take_write`] gets it back.
+        wants_provisional: bool,
     },
 }
 
@@ -188,7 +186,7 @@ impl Core {
         let needs = || self.rings.write_needs(&replicas, w);
         let adds_data = write.content.value.is_some();
         self.disks.check(&replicas, is_usable, needs, adds_data)?;
-        let is_strict = self.view.level >= FeatureLevel::VOTES
+        let is_strict = self.config.has_paxos
             && self
                 .rings
                 .is_majority(|config| Demand::write(config, asked_w));
@@ -236,7 +234,7 @@ impl Core {
         let (id, record) = self.register_write(now, write, admitted, stamped);
         // A Paxos round on the first attempt may assume that a replica never had this record. So a
         // retry is sent as a hint, whose arrival a replica remembers.
-        let purpose = if stamped.is_new || self.view.level < FeatureLevel::VOTES {
+        let purpose = if stamped.is_new {
             Purpose::Write
         } else {
             Purpose::Hint
@@ -372,11 +370,9 @@ impl Core {
         let Some((mut version, epoch)) = drawn else {
             return Ok(None);
         };
-        if self.view.level >= FeatureLevel::MARKED_WRITES {
-            version.hlc = version.hlc.with_kind(StampKind::PlainWrite);
-            // The clock has just issued this microsecond, so it is not too far ahead.
-            let _ = self.clock.observe(self.time.stamping_us(now), version.hlc);
-        }
+        version.hlc = version.hlc.with_kind(StampKind::PlainWrite);
+        // The clock has just issued this microsecond, so it is not too far ahead.
+        let _ = self.clock.observe(self.time.stamping_us(now), version.hlc);
         Ok(Some(Stamped {
             version,
             epoch,

@@ -15,7 +15,7 @@
 //! goes to [`Hooks::take_write`].
 
 use mds_protocol::quorum::{InDoubt, Outcome as Quorum, ReplicaSet, Shortfall, WriteQuorum};
-use mds_types::{FeatureLevel, Hlc, NodeId, Record, StampKind, TopologyVersion, planted};
+use mds_types::{Hlc, NodeId, Record, StampKind, TopologyVersion, planted};
 
 use super::Pending;
 use super::hints::keep_hint;
@@ -415,8 +415,7 @@ impl Core {
         let now_us = self.time.stamping_us(now);
         let _ = self.clock.observe(now_us, newer);
         if is_concurrent(newer, now_us) {
-            let is_result =
-                self.view.level >= FeatureLevel::MARKED_WRITES && !newer.is(StampKind::PlainWrite);
+            let is_result = !newer.is(StampKind::PlainWrite);
             if is_result && op.is_new && !op.is_strict && !planted!(ResultSupersedesWeakWrite) {
                 return self.on_write_rejected(hooks, now, id, from, newer, never);
             }

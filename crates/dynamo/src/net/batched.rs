@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use mds_types::{FeatureLevel, TopologyVersion, planted};
+use mds_types::{TopologyVersion, planted};
 
 use super::exchange::{Reading, ReplicaReply, ReplicaRequest};
 use super::links::{Direction, LinkId};
@@ -23,7 +23,7 @@ use crate::{Core, Hooks};
 impl Core {
     /// Whether the messages of an operation go into batches. A traced one needs their long form.
     pub(crate) fn is_batched(&self, id: u64) -> bool {
-        self.view.level >= FeatureLevel::BATCHED_REQUESTS && !self.traces.has(id)
+        !self.traces.has(id)
     }
 
     /// Sends the reads that have waited for this node's own replica.

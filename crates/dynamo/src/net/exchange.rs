@@ -7,9 +7,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use mds_protocol::quorum::Promised;
-use mds_types::{
-    Census, Epoch, FeatureLevel, Hlc, NodeId, PartitionId, Record, TopologyVersion, Version,
-};
+use mds_types::{Census, Epoch, Hlc, NodeId, PartitionId, Record, TopologyVersion, Version};
 
 use super::links::{Direction, LinkId};
 use crate::api::Now;
@@ -484,9 +482,7 @@ impl Core {
             (ReplyTo::Me, reply) => self.local_replies.push_back((id, reply)),
             (ReplyTo::Link(link), reply) => {
                 let moments = self.traces.served(link, id, self.time.own_wall_us);
-                if matches!((&reply, moments), (ReplicaReply::Put(Status::Ok), None))
-                    && self.view.level >= FeatureLevel::BATCHED_REQUESTS
-                {
+                if matches!((&reply, moments), (ReplicaReply::Put(Status::Ok), None)) {
                     return self.links.reply_entry(link, id, &Entry::Written);
                 }
                 let mut message = to_wire(id, self.reply_within_reserve(reply));

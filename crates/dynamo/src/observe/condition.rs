@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use mds_cluster::MemberState;
+use mds_cluster::{ClusterView, MemberState};
 use mds_protocol::clocks::WrongClock;
 use mds_types::Epoch;
 
@@ -20,6 +20,8 @@ pub enum Trouble {
     Unborn,
     /// The cluster has not acknowledged this start yet.
     Joining,
+    /// The cluster's feature level is too low for this release, and what to do about it.
+    AwaitingUpgrade(String),
     /// The cluster refuses this start for good, and why.
     Refused(String),
     /// Nothing is served any more, and why.
@@ -100,10 +102,11 @@ impl Unserved {
 
 impl Trouble {
     /// All kinds, as metrics name them.
-    pub const KINDS: [&'static str; 22] = [
+    pub const KINDS: [&'static str; 23] = [
         "starting",
         "unborn",
         "joining",
+        "awaiting_upgrade",
         "refused",
         "stopped",
         "stopping",
@@ -131,6 +134,7 @@ impl Trouble {
             Trouble::Starting => "starting",
             Trouble::Unborn => "unborn",
             Trouble::Joining => "joining",
+            Trouble::AwaitingUpgrade(_) => "awaiting_upgrade",
             Trouble::Refused(_) => "refused",
             Trouble::Stopped(_) => "stopped",
             Trouble::Stopping => "stopping",
@@ -190,7 +194,9 @@ impl fmt::Display for Trouble {
                 "this node is joining its cluster: its start has not been acknowledged yet",
             ),
             Trouble::Refused(reason) => write!(f, "permanently refused: {reason}"),
-            Trouble::Stopped(reason) | Trouble::StoreHindered(reason) => f.write_str(reason),
+            Trouble::AwaitingUpgrade(reason)
+            | Trouble::Stopped(reason)
+            | Trouble::StoreHindered(reason) => f.write_str(reason),
             Trouble::DiskLow { reserve_bytes } => write!(
                 f,
                 "free disk space is below the reserve of {} MiB: commands that add data are \
@@ -290,9 +296,9 @@ impl Condition {
     };
 
     /// How a node stands that has nothing but its standing to judge by.
-    pub fn of_standing(standing: &MemberState) -> Condition {
+    pub fn of_standing(view: &ClusterView) -> Condition {
         Condition {
-            troubles: standing_trouble(standing).into_iter().collect(),
+            troubles: standing_trouble(view).into_iter().collect(),
         }
     }
 
@@ -346,11 +352,12 @@ impl fmt::Display for Condition {
     }
 }
 
-pub(crate) fn standing_trouble(standing: &MemberState) -> Option<Trouble> {
-    match standing {
+pub(crate) fn standing_trouble(view: &ClusterView) -> Option<Trouble> {
+    match &view.standing {
         MemberState::Active | MemberState::Waiting => None,
         MemberState::Unborn => Some(Trouble::Unborn),
         MemberState::Joining => Some(Trouble::Joining),
+        MemberState::AwaitingUpgrade => Some(Trouble::AwaitingUpgrade(view.upgrade_obstacle())),
         MemberState::Refused(reason) => Some(Trouble::Refused(reason.clone())),
     }
 }

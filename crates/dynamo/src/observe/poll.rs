@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use mds_protocol::sequence::is_flushed;
-use mds_types::{FeatureLevel, NodeId, PartitionId};
+use mds_types::{NodeId, PartitionId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::api::{Described, Holding, Now, Outcome, RequestError, StatusPoll, Tag, check_key};
@@ -121,13 +121,7 @@ impl Core {
     ) -> Result<(), RequestError> {
         let me = self.view.me;
         let others = self.view.members.keys().copied().filter(|node| *node != me);
-        let level = match poll {
-            StatusPoll::Reports { .. } => FeatureLevel::ACTIVITY_REPORTS,
-            StatusPoll::Cursor(_) => FeatureLevel::KEY_LISTINGS,
-            _ => FeatureLevel::SURVEYS,
-        };
-        let is_understood = self.view.level >= level;
-        let can_answer = |node: &NodeId| is_understood && self.links.is_usable(*node);
+        let can_answer = |node: &NodeId| self.links.is_usable(*node);
         let mut asked: Vec<NodeId> = others.clone().filter(can_answer).collect();
         let outcome = match poll {
             StatusPoll::Replicas { key } => {
@@ -141,8 +135,7 @@ impl Core {
             }
             StatusPoll::Members { .. } | StatusPoll::Reports { .. } => {
                 let unanswered = |node| match self.links.is_usable(node) {
-                    true if is_understood => Described::Silent,
-                    true => Described::Unasked,
+                    true => Described::Silent,
                     false => Described::Away(self.links.away_since_ms(node, now)),
                 };
                 Outcome::Members(others.map(|node| (node, unanswered(node))).collect())

@@ -290,7 +290,7 @@ impl Core {
         if self.is_draining {
             return Some(Trouble::Stopping);
         }
-        if let Some(trouble) = standing_trouble(&self.view.standing) {
+        if let Some(trouble) = standing_trouble(&self.view) {
             return Some(trouble);
         }
         if !self.is_store_open {

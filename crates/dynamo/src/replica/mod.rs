@@ -22,9 +22,7 @@ use bytes::Bytes;
 use mds_protocol::quorum::Promised;
 use mds_storage::store::{Held, Ledger, PartitionState, Prepare, PrepareReply};
 use mds_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use mds_types::{
-    Census, FeatureLevel, Hlc, PartitionId, Record, RingUse, TopologyVersion, Version, planted,
-};
+use mds_types::{Census, Hlc, PartitionId, Record, RingUse, TopologyVersion, Version, planted};
 
 use crate::api::Now;
 use crate::net::exchange::{
@@ -196,22 +194,20 @@ impl Core {
             } => keys.first(),
             _ => None,
         };
-        if written.is_some_and(|key| !hooks.admits_write(now, key)) {
+        if written.is_some_and(|key| !hooks.admits_write(key)) {
             return Err(Status::NotServing);
         }
         if self.is_left_to_others(partition, request) {
             return Err(Status::Overloaded);
         }
         // A partition that is being refilled takes only what needs no knowledge of its records.
-        let is_blind = match request {
-            ReplicaRequest::Put { purpose, .. } => match purpose {
-                Purpose::Hint => true,
-                // A strict write needs the answer whether it is the newest.
-                Purpose::Write => self.view.level < FeatureLevel::VOTES,
-                Purpose::Repair => false,
-            },
-            _ => false,
-        };
+        let is_blind = matches!(
+            request,
+            ReplicaRequest::Put {
+                purpose: Purpose::Hint,
+                ..
+            }
+        );
         if self.is_rebuilding(partition) && !is_blind {
             return Err(Status::NotServing);
         }

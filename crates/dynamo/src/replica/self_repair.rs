@@ -22,7 +22,7 @@ use mds_cluster::state::{Damage, Obstacle, StoreReport};
 use mds_cluster::{ClusterView, MemberState};
 use mds_storage::store::PartitionState;
 use mds_storage::store::salvage::Order;
-use mds_types::{Epoch, FeatureLevel, RingStage, RingUse};
+use mds_types::{Epoch, RingStage, RingUse};
 
 use crate::api::{MachineTime, Now};
 use crate::{CLOSED_BEHIND, Core};
@@ -178,6 +178,9 @@ impl Core {
     /// Why there is no grant, once further waiting is of no use.
     fn why_no_grant(&self, is_late: bool) -> Option<String> {
         let view = &*self.view;
+        if view.standing == MemberState::AwaitingUpgrade {
+            return is_late.then(|| view.upgrade_obstacle());
+        }
         if !matches!(view.standing, MemberState::Active | MemberState::Waiting) {
             return is_late.then(|| "this node reaches no majority of the cluster".to_owned());
         }
@@ -185,10 +188,6 @@ impl Core {
             Some(obstacle) if is_late || obstacle == Obstacle::OneCopy => {
                 Some(obstacle.to_string())
             }
-            None if view.level < FeatureLevel::SELF_REPAIR => Some(format!(
-                "that needs feature level {}",
-                FeatureLevel::SELF_REPAIR
-            )),
             _ => is_late.then(|| "another node is down".to_owned()),
         }
     }

@@ -187,7 +187,7 @@ pub struct Scan {
     /// Records at most. Zero asks for the count of the whole partition instead.
     #[prost(uint32, tag = "6")]
     pub limit: u32,
-    /// Asks for headers instead of records. From feature level 13 on.
+    /// Asks for headers instead of records.
     #[prost(message, optional, boxed, tag = "7")]
     pub selection: Option<Box<KeySelection>>,
 }
@@ -247,7 +247,7 @@ pub struct ScanReply {
     pub end: Option<Bytes>,
 }
 
-/// Asks for the key of a `SCAN` cursor that the receiver may have issued. From feature level 13 on.
+/// Asks for the key of a `SCAN` cursor that the receiver may have issued.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct FindCursor {
     /// The asker's number.
@@ -487,7 +487,7 @@ pub struct Changes {
     /// The keys whose writes the sender has completed since its previous report.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub keys: Vec<Bytes>,
-    /// Only in a report without keys. It needs feature level 15.
+    /// Only in a report without keys.
     #[prost(message, optional, tag = "4")]
     pub last_batches: Option<LastBatches>,
 }
@@ -520,7 +520,7 @@ pub struct LastBatch {
     pub is_proposed_again: bool,
 }
 
-/// Keys of a cache that the sender has read for clients. It needs feature level 13.
+/// Keys of a cache that the sender has read for clients.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeysRead {
     /// The xxh3-64 of each stored key.
@@ -565,7 +565,7 @@ pub struct Describe {
     /// The mark of the description that the asker has; 0: it has none.
     #[prost(fixed64, tag = "2")]
     pub known: u64,
-    /// Which report is wanted; empty for the node's status. From feature level 8 on.
+    /// Which report is wanted; empty for the node's status.
     #[prost(bytes = "bytes", tag = "3")]
     pub question: Bytes,
 }

@@ -1,5 +1,4 @@
-//! The messages of a full repair (`mds_protocol::full_repair`). They are sent only at
-//! [`FeatureLevel::FULL_REPAIR`](mds_types::FeatureLevel::FULL_REPAIR). Records are fetched with
+//! The messages of a full repair (`mds_protocol::full_repair`). Records are fetched with
 //! [`Fetch`](super::Fetch).
 
 use bytes::Bytes;

@@ -49,8 +49,7 @@ pub use data::{
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{
     Accept, AcceptedRecord, Affinity, Ballot, BallotAction, CancelWait, Descent, Forward,
-    ForwardReply, ForwardedWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
-    WaitQueue,
+    ForwardReply, ForwardedWrite, Promise, PromisedKey, Provisional, Seen, WaitQueue,
 };
 pub use snapshot::{
     PartReply, PartRequest, PinnedAcceptor, SnapshotReply, SnapshotRequest, SnapshotStep,
@@ -175,7 +174,7 @@ messages! {
     32 => Provisional,
     33 => Affinity,
     34 => News,
-    35 => ProvisionalAck,
+    // 35 was used below feature level 10.
     36 => Changes,
     37 => Batch,
     38 => ScriptText,

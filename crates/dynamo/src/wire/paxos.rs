@@ -296,7 +296,7 @@ pub struct Forward {
     /// The sender wants a [`Provisional`] before the accept phase.
     #[prost(bool, tag = "15")]
     pub wants_provisional: bool,
-    /// The accept phase has to wait for a [`ProvisionalAck`].
+    /// Set only by an older release below feature level 10. Such a request is refused.
     #[prost(bool, tag = "16")]
     pub acks_provisional: bool,
     /// The words that are script texts, and travel by number.
@@ -360,24 +360,9 @@ pub struct Provisional {
     /// The reply, if the result is chosen.
     #[prost(bytes = "bytes", tag = "6")]
     pub reply: Bytes,
-    /// The id of this try of the round, if it waits for a [`ProvisionalAck`].
-    #[prost(uint64, tag = "7")]
-    pub round: u64,
-    /// The result writes other keys too. Older nodes neither send nor read this.
+    /// The result writes other keys too.
     #[prost(bool, tag = "8")]
     pub is_multi_key: bool,
-}
-
-/// The sender keeps a [`Provisional`], and has not withdrawn its command. The result may be
-/// proposed.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ProvisionalAck {
-    /// The id of the request.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    /// As in the provisional reply.
-    #[prost(uint64, tag = "2")]
-    pub round: u64,
 }
 
 /// All commands on this key come from the receiver, which should run their rounds itself.

@@ -104,10 +104,10 @@ pub struct SequencedCommand {
     /// The ID of the load that a flush belongs to.
     #[prost(uint64, optional, tag = "12")]
     pub load: Option<u64>,
-    /// The ID of the `FLUSHALL` that a flush belongs to. It needs feature level 15.
+    /// The ID of the `FLUSHALL` that a flush belongs to.
     #[prost(uint64, optional, tag = "13")]
     pub flushall: Option<u64>,
-    /// The ID of its client's connection, or 0. Older releases ignore it.
+    /// The ID of its client's connection, or 0.
     #[prost(uint64, tag = "14")]
     pub connection: u64,
 }
@@ -136,7 +136,7 @@ pub struct Commands {
     /// May be empty.
     #[prost(message, repeated, tag = "7")]
     pub commands: Vec<SequencedCommand>,
-    /// Reads above `confirmed` that the sender will not send again. Older releases ignore it.
+    /// Reads above `confirmed` that the sender will not send again.
     #[prost(uint64, repeated, tag = "8")]
     pub confirmed_reads: Vec<u64>,
 }

@@ -50,13 +50,13 @@ pub struct SnapshotRequest {
     /// If there are any, only these keys are read. They are in ascending order.
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub keys: Vec<Bytes>,
-    /// To `Prepare`: later snapshots will ask for the changes since this one. From level 13.
+    /// To `Prepare`: later snapshots will ask for the changes since this one.
     #[prost(bool, tag = "10")]
     pub tracks_changes: bool,
-    /// If there are any, a read is for these, and not for `partitions`. From level 13.
+    /// If there are any, a read is for these, and not for `partitions`.
     #[prost(message, repeated, tag = "11")]
     pub parts: Vec<PartRequest>,
-    /// A read may return so many pages at once. Zero stands for one. Older nodes ignore it.
+    /// A read may return so many pages at once. Zero stands for one.
     #[prost(uint32, tag = "12")]
     pub pages: u32,
 }

@@ -463,10 +463,8 @@ fn one_of_each() -> Vec<Message> {
             epoch: 4,
             key: bytes("k"),
             reply: bytes("r"),
-            round: 0,
             is_multi_key: false,
         }),
-        Message::ProvisionalAck(ProvisionalAck { id: 1, round: 2 }),
         Message::Affinity(Affinity { key: bytes("k") }),
         Message::News(News {
             pause: None,
@@ -797,7 +795,7 @@ fn every_message_keeps_its_bytes() {
 }
 
 /// Kind and body of each message in [`one_of_each`] and the functions after it.
-const PAYLOADS: [&str; 63] = [
+const PAYLOADS: [&str; 62] = [
     "0108011002180320022a0172",
     "02080110011802",
     "0308011002180322016b",
@@ -825,7 +823,6 @@ const PAYLOADS: [&str; 63] = [
     "17080110021a01722003280432016b32016c3a070a017310011802",
     "18080110021a01771a01782003280430053806400748085009580162016b6a050a017610017204080510067801",
     "2008011002180320042a016b320172",
-    "2308011002",
     "210a016b",
     "2208011207080112016318021801220173",
     "2f0a1001000000000000000200000000000000",

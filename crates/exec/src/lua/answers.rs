@@ -10,14 +10,12 @@
 //! 2. An answer describes a moment between the client's call and the run that takes effect. Lists
 //!    and counts of keys include the script's own changes.
 //! 3. The same question gets the same answer, so the runs of a script converge.
-//! 4. Without replies, [`Answers::words`] are those that nodes below feature level 8 understand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{Handler, Refusal, Reply, Spec, WorkingSet, integer};
-use mds_types::FeatureLevel;
 
 use super::listings::{Listings, NO_LISTINGS};
 use super::scan::{ScanCall, Scans, WRONG_NUMBER};
@@ -267,7 +265,7 @@ impl Inquiry {
     }
 
     fn scan(&mut self, call: &ScanCall, answers: &Answers, db: &mut WorkingSet) -> Answered {
-        if db.level() < FeatureLevel::SCRIPT_SCANS || db.is_flushed() {
+        if db.is_flushed() {
             let keys = self.matching(&call.request.pattern, &answers.listings, db)?;
             return Ok(Ok(call.reply(keys, 0, db)));
         }

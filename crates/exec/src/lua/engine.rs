@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_access::User;
 use mds_commands::{Refusal, Reply, WorkingSet};
-use mds_types::FeatureLevel;
 use mlua::Error;
 use mlua::chunk::ChunkMode;
 use mlua::{
@@ -205,7 +204,6 @@ impl Engine {
             items: self.host.meter.rest().reply_items,
             bytes: self.host.meter.rest().reply_bytes,
             is_resp3: self.host.is_resp3.get(),
-            has_all_types: self.host.db.borrow().level() >= FeatureLevel::ALL_REPLY_TYPES,
         };
         let value = returned.get(1).unwrap_or(&Value::Nil);
         match returned.front() {

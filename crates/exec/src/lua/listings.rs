@@ -1,4 +1,4 @@
-//! `KEYS` in scripts, and `SCAN` below feature level 15.
+//! `KEYS` in scripts.
 //!
 //! A working set has only the keys that were put there. So a script that asks which there are is
 //! broken off, with an error that names its pattern. The front-end lists these keys, and gives it

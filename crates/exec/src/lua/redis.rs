@@ -6,7 +6,6 @@ use mds_commands::{
     Args, Flags, Handler, Property, Published, Refusal, Reply, Spec, WorkingSet, check_flush,
     double_text, find_public,
 };
-use mds_types::FeatureLevel;
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
 use super::answers::Interrupted;
@@ -321,8 +320,6 @@ fn answer_here(
     db: &mut WorkingSet,
 ) -> Result<Option<Reply>, Refusal> {
     let row = spec.check(command)?;
-    let what = format!("{} in a script", spec.name);
-    db.require(FeatureLevel::REDIS_7_4, &what)?;
     if let Some(property) = Property::parse(command)? {
         return property.of(db, &command[2]).map(Some);
     }

@@ -144,8 +144,6 @@ pub(crate) struct Room<'a> {
     pub(crate) bytes: usize,
     /// The script has asked for RESP 3: `false` is not nil then.
     pub(crate) is_resp3: bool,
-    /// All nodes can pass on booleans, big numbers and verbatim strings.
-    pub(crate) has_all_types: bool,
 }
 
 impl Room<'_> {
@@ -164,7 +162,7 @@ impl Room<'_> {
         Ok(match value {
             Value::Integer(number) => Reply::Integer(*number),
             Value::Number(number) => Reply::Integer(truncated(*number)),
-            Value::Boolean(yes) if self.is_resp3 && self.has_all_types => Reply::Boolean(*yes),
+            Value::Boolean(yes) if self.is_resp3 => Reply::Boolean(*yes),
             Value::Boolean(true) => Reply::Integer(1),
             Value::String(text) => Reply::Bulk(self.bytes_of(&text.as_bytes())?),
             Value::Table(table) => return self.list_of(table, depth),
@@ -197,11 +195,7 @@ impl Room<'_> {
         }
         if let Some(text) = string_at(table, "big_number")? {
             let text = self.bytes_of(&text.as_bytes())?;
-            return Ok(if self.has_all_types {
-                Reply::big_number(&text)
-            } else {
-                Reply::Bulk(text)
-            });
+            return Ok(Reply::big_number(&text));
         }
         if let Some(verbatim) = table_at(table, "verbatim_string")?
             && let Some(format) = string_at(&verbatim, "format")?
@@ -209,11 +203,7 @@ impl Room<'_> {
         {
             let format = std::array::from_fn(|at| *format.as_bytes().get(at).unwrap_or(&b' '));
             let text = self.bytes_of(&text.as_bytes())?;
-            return Ok(if self.has_all_types {
-                Reply::Verbatim(format, text)
-            } else {
-                Reply::Bulk(text)
-            });
+            return Ok(Reply::Verbatim(format, text));
         }
         if depth >= REPLY_DEPTH_MAX {
             return Err(Unfit::Limit(

@@ -2,7 +2,7 @@
 
 use mds_cluster::state::Follower;
 use mds_types::backup::UPKEEP_FAILS;
-use mds_types::{FeatureLevel, planted};
+use mds_types::planted;
 
 use super::Draft;
 use crate::cluster::{Cluster, Node};
@@ -22,29 +22,15 @@ pub(super) fn not_running(cluster: &Cluster) -> Option<Draft> {
     let nodes = cluster.those(|node| unreported(node).as_ref() == Some(&location));
     let clause = format!("the backup to {location} is not running");
     let draft = Draft::new("backup_not_running", Level::Warning, clause).about(&nodes);
-    let level = cluster.view.level.0;
-    let needed = FeatureLevel::FOLLOWERS.0;
     let nodes = names(&nodes);
-    Some(if level < needed {
-        draft
-            .why(format!(
-                "The setting `backup` of {nodes} needs feature level {needed}, and the cluster has \
-                 level {level}."
-            ))
-            .remedy("finish the upgrade")
-            .advise("Upgrade all nodes, and stop holding the feature level.")
-            .command(
-                "Until then, take backups on a schedule:",
-                &format!("backup create {}", shell_word(&location)),
-            )
-    } else {
+    Some(
         draft
             .why(format!(
                 "It is the setting `backup` of {nodes}, but the cluster has no report of it."
             ))
             .remedy(format!("read the log of {nodes}"))
-            .advise(format!("Read the log of {nodes}."))
-    })
+            .advise(format!("Read the log of {nodes}.")),
+    )
 }
 
 /// Bases can fail for ever while deltas are stored, so that no lag shows it.

@@ -1,6 +1,5 @@
 //! Findings about single nodes: their readiness, connections, disks and clocks.
 
-use mds_types::FeatureLevel;
 use mds_units::size_text;
 
 use super::Draft;
@@ -22,7 +21,7 @@ const CHECK_NETWORK: &str = "Check for packet loss, a wrong MTU, and a process t
     CPU time. The warning ends after 10 s of answers in time.";
 
 /// What to do about each kind of trouble, the most fundamental first.
-const ADVICE: [(&str, &str); 15] = [
+const ADVICE: [(&str, &str); 16] = [
     (
         "stopped",
         "Its disk has failed. Repair it and restart the node. If in doubt, keep its data \
@@ -31,6 +30,11 @@ const ADVICE: [(&str, &str); 15] = [
     (
         "refused",
         "The node's log gives the reason, and explains how it can join as a new node.",
+    ),
+    (
+        "awaiting_upgrade",
+        "Finish the upgrade, or start the earlier release on this node again: its data \
+         is still readable for that release.",
     ),
     ("stuck", "Restart it. If this recurs, read its log."),
     ("store_hindered", FREE_DISK),
@@ -113,19 +117,11 @@ pub(super) fn unknown(cluster: &Cluster) -> Option<Draft> {
     let nodes = cluster.those(|it| it.is_in_service() && it.state() == NodeState::Unknown);
     let clause = format!("the health of {} is unknown", names(&nodes));
     let draft = Draft::new("unknown", Level::Warning, clause).about(&nodes);
-    let (level, needed) = (cluster.view.level, FeatureLevel::SURVEYS);
-    (!nodes.is_empty()).then(|| match level < needed {
-        true => draft
-            .why(format!(
-                "Health reports between nodes need feature level {needed}, and the cluster is at \
-                 level {level}. The level rises when all members support it."
-            ))
-            .advise("Upgrade all nodes. Until then, check `/ready` on each of them.")
-            .remedy("check `/ready` on each node"),
-        false => draft
+    (!nodes.is_empty()).then(|| {
+        draft
             .why("This node could not query them, or could not parse their answers.")
             .advise("Ask again, or ask another node.")
-            .remedy("ask again"),
+            .remedy("ask again")
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::{ClusterConfig, FeatureLevel, Replication};
+use mds_types::{ClusterConfig, Replication};
 
 use super::Draft;
 use super::agreement::continue_without;
@@ -171,7 +171,7 @@ pub(super) fn voters_elsewhere(cluster: &Cluster) -> Option<Draft> {
         .lost
         .as_ref()
         .is_some_and(|lost| !lost.is_empty());
-    if view.level < FeatureLevel::PRIMARY_REGION || has_lost_members {
+    if has_lost_members {
         return None;
     }
     let members = cluster.those(|node| node.is_in_service() && node.stage.is_some());

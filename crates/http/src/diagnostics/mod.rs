@@ -167,7 +167,6 @@ async fn ask_all(app: &App, question: Question) -> Vec<(Member, Result<Bytes, &'
         Some((_, Described::Changed { text, .. })) => Ok(text.clone()),
         Some((_, Described::AsKnown | Described::Silent)) => Err(SILENT),
         Some((_, Described::Away(_))) => Err("it cannot be reached"),
-        Some((_, Described::Unasked)) => Err("it is not asked until all nodes are upgraded"),
         None => Err("this node cannot ask it now"),
     };
     let peers = view.members.keys().filter(|node| **node != view.me);

@@ -13,7 +13,6 @@ use mds_disk::atomic_file::sync_parent;
 use mds_runtime::NodeHandle;
 use mds_transfer::feed::{Divergence, Followed, History, Origin};
 use mds_transfer::{Error, Note};
-use mds_types::FeatureLevel;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -105,7 +104,7 @@ impl HistoryFile {
         let has_majority = 2 * histories.len() > view.members.len();
         match self.get().await.divergence(here, followed) {
             Some(refusal) if refusal != Divergence::NoWitness => Ok(Some(refusal)),
-            _ if !has_majority && view.level >= FeatureLevel::REPLICA_HISTORIES => {
+            _ if !has_majority => {
                 let why = "too few nodes answer to tell whether the replica has the last copy";
                 Err(Error::Unavailable(why.to_owned()))
             }

@@ -35,7 +35,6 @@ use mds_transfer::cut::{Cut, Cuts, Wanted};
 use mds_transfer::export::{Export, check_open};
 use mds_transfer::rdb::{Dialect, Layout, Streamed, Writer};
 use mds_transfer::{Error, Mapping, Pinned, Result, Sink};
-use mds_types::FeatureLevel;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_blocking;
 
@@ -82,10 +81,6 @@ pub async fn serve(app: Arc<App>, node: NodeHandle, data_dir: PathBuf) {
 
 /// An error means that nothing of the file was sent.
 async fn send_export(app: Arc<App>, call: &RdbCall) -> Result<()> {
-    if app.database.view().level < FeatureLevel::BACKUPS {
-        let why = "SYNC needs feature level 11: finish the upgrade, or use `mydatastore export`";
-        return Err(Error::Refused(why.to_owned()));
-    }
     let snapshots = NodeSnapshots::new(app, &call.pieces)?;
     let options = call.request.options;
     let measured = file::measure(&call.pieces, move || {

@@ -2,14 +2,13 @@
 
 use mds_cluster::state::LastBackup;
 use mds_node::snapshot::SnapshotOp;
-use mds_types::{FeatureLevel, PartitionId};
+use mds_types::PartitionId;
 
 use super::*;
 
-fn at_level(level: FeatureLevel) -> Served {
+fn with_a_backup() -> Served {
     let served = Served::new();
     let mut view = three_members();
-    view.level = level;
     view.last_backup = Some(LastBackup {
         name: "first".to_owned(),
         location: "/backups".to_owned(),
@@ -48,7 +47,7 @@ fn a_backup_needs_its_permission_and_all_keys() {
 
 #[test]
 fn a_cut_is_of_all_partitions_unless_some_are_named() {
-    let served = at_level(FeatureLevel::BACKUPS);
+    let served = with_a_backup();
     for (body, partitions, whatever_is_left) in [
         ("{}", Vec::from_iter(0..16), false),
         (
@@ -81,7 +80,7 @@ fn a_cut_is_of_all_partitions_unless_some_are_named() {
 
 #[test]
 fn the_last_backup_is_noted_and_shown() {
-    let served = at_level(FeatureLevel::BACKUPS);
+    let served = with_a_backup();
     let last = served.get("/v1/backup").json();
     assert_eq!(last["name"], "first");
     assert_eq!(served.get("/v1/status").json()["last_backup"], last);
@@ -103,7 +102,7 @@ fn the_last_backup_is_noted_and_shown() {
 
 #[test]
 fn a_follower_is_noted_shown_and_counts_as_a_backup() {
-    let served = at_level(FeatureLevel::FOLLOWERS);
+    let served = with_a_backup();
     let put = |location: &str, stored_ms: u64| {
         let report = json!({
             "id": u64::MAX, "runner": "db1", "location": location, "stored_ms": stored_ms,
@@ -135,9 +134,8 @@ fn a_follower_is_noted_shown_and_counts_as_a_backup() {
 
 #[test]
 fn a_follower_that_takes_over_a_backup_without_files_does_not_hide_its_lag() {
-    let served = at_level(FeatureLevel::FOLLOWERS);
+    let served = with_a_backup();
     let mut view = three_members();
-    view.level = FeatureLevel::FOLLOWERS;
     let failed = view.followers.entry("/b".to_owned()).or_default();
     failed.error = Some("refused".to_owned());
     served.database.set_view(view);

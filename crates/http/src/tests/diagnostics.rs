@@ -83,10 +83,6 @@ fn every_member_without_an_answer_is_named() {
     };
     for (second, reason) in [
         (Described::Silent, "it did not answer in time"),
-        (
-            Described::Unasked,
-            "it is not asked until all nodes are upgraded",
-        ),
         (garbled, "this node cannot parse its answer"),
     ] {
         let served = cluster(second);

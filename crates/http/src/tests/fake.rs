@@ -400,7 +400,7 @@ impl Database for FakeDatabase {
         let state = self.state.lock().unwrap();
         match &state.condition {
             Some(condition) => condition.clone(),
-            None => Condition::of_standing(&state.view.standing),
+            None => Condition::of_standing(&state.view),
         }
     }
 

@@ -146,7 +146,13 @@ fn each_request_asks_all_nodes_again() {
     assert_eq!(kinds(&served), "not_serving links_down catching_up");
     let said = vec![
         (NodeId(2), Described::Silent),
-        (NodeId(3), Described::Unasked),
+        (
+            NodeId(3),
+            Described::Changed {
+                mark: 1,
+                text: "garbled".into(),
+            },
+        ),
     ];
     served.database.set_said(said);
     let nodes = &served.get("/v1/health").json()["nodes"];

@@ -99,10 +99,6 @@ impl Surveyor {
                     let since_ms = Some(self.first_told(node, since_ms.unwrap_or(app.started_ms)));
                     ("it cannot be reached", Answer::Down { since_ms })
                 }
-                (Described::Unasked, _) => (
-                    "some node runs an older version: upgrade it",
-                    Answer::Unknown,
-                ),
             };
             let since_ms = match answer {
                 Answer::Down { since_ms } => since_ms,

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_commands::is_page;
 use mds_dynamo::Core;
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::NodeId;
 
 use self::witnesses::{Witnesses, last_batches};
 use crate::Driver;
@@ -155,14 +155,13 @@ impl ChangeFeed {
         let is_recent = |stream: &Stream| now_ns.saturating_sub(stream.heard_ns) < SUBSCRIPTION_NS;
         self.subscribers.retain(|_, stream| is_recent(stream));
         self.sources.retain(|_, stream| is_recent(stream));
-        if self.is_wanted && core.view.level >= FeatureLevel::REDIS_7_4 {
+        if self.is_wanted {
             core.links.tell_all(&Message::Changes(Changes {
                 subscribes: true,
                 ..Changes::default()
             }));
         }
-        let is_witness = core.is_store_open && core.view.level >= FeatureLevel::WITNESSED_CHANGES;
-        let batches = last_batches(sequencers, core.rings.version()).filter(|_| is_witness);
+        let batches = last_batches(sequencers, core.rings.version()).filter(|_| core.is_store_open);
         send(&mut self.subscribers, core, &[], batches.as_ref());
         let me = core.view.me;
         self.witnesses.on_heartbeat(me, batches);

@@ -24,7 +24,7 @@ use mds_commands::{Change, Events, FieldTimes, Published, is_in_pages};
 use mds_dynamo::rings::RingMap;
 use mds_types::database::{client_key, database_of};
 use mds_types::slot::partition_of;
-use mds_types::{FeatureLevel, NodeId, Record, Version};
+use mds_types::{NodeId, Record, Version};
 
 use super::{Context, Job};
 use crate::api::Now;
@@ -48,8 +48,6 @@ pub(crate) struct KeyspaceEvents {
     expiries: Expiries,
     /// Keys that a read or the scrub found expired.
     found: BTreeSet<Bytes>,
-    /// Whether the feature level allows the rounds that delete them.
-    has_paxos: bool,
 }
 
 /// Keys by their expiry, milliseconds since 1970.
@@ -163,7 +161,7 @@ impl KeyspaceEvents {
     /// Schedules the round for a key that was found expired. False if `expired` events are
     /// disabled, or too many keys wait.
     pub(crate) fn note_expired(&mut self, key: &Bytes) -> bool {
-        let is_wanted = self.has_paxos && self.enabled.tells(Change::Expired);
+        let is_wanted = self.enabled.tells(Change::Expired);
         if !is_wanted || self.found.len() >= FOUND_MAX {
             return false;
         }
@@ -190,8 +188,7 @@ impl KeyspaceEvents {
     }
 
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
-        self.has_paxos = cx.view.level >= FeatureLevel::VOTES;
-        if self.has_paxos && cx.is_serving && !cx.is_draining {
+        if cx.is_serving && !cx.is_draining {
             let now_ms = cx.now.wall_ms();
             let next = || {
                 self.expiries

@@ -36,7 +36,7 @@ use mds_dynamo::rings::RingMap;
 use mds_exec::Maintenance;
 use mds_storage::store::PartitionState;
 use mds_types::database::{client_key, database_of, prefix};
-use mds_types::{EvictionPolicy, FeatureLevel, Hlc};
+use mds_types::{EvictionPolicy, Hlc};
 
 use super::gc::Flow;
 use super::{Context, Job};
@@ -68,10 +68,8 @@ const RETRY_NS: u64 = 500_000_000;
 
 const ROUND_TIMEOUT_NS: u64 = 5_000_000_000;
 
-/// Rounds in flight for one database, at most: with a sequencer, and with Paxos, where each key
-/// needs a promise.
+/// Rounds in flight for one database, at most.
 const ROUNDS_MAX: usize = 64;
-const PAXOS_ROUNDS_MAX: usize = 8;
 
 /// Between two ticks, writes start a round only for an excess of this many bytes, or of this
 /// fraction of the limit. A small write then costs no batch of its own.
@@ -178,10 +176,10 @@ impl Evictor {
     }
 
     /// Tells the other replicas of the reads since the last call.
-    pub(crate) fn share_reads(&mut self, level: FeatureLevel, rings: &RingMap, links: &mut Links) {
+    pub(crate) fn share_reads(&mut self, rings: &RingMap, links: &mut Links) {
         for (number, it) in &mut self.databases {
             let hashes = std::mem::take(&mut it.unshared_reads);
-            if hashes.is_empty() || level < FeatureLevel::SHARED_READS {
+            if hashes.is_empty() {
                 continue;
             }
             let message = Message::KeysRead(KeysRead { hashes });
@@ -424,8 +422,7 @@ impl Evictor {
             let bytes = cache.bytes();
             bytes.is_none_or(|bytes| bytes.saturating_sub(bytes_max) > tolerance)
         };
-        let has_sequencer = cx.view.level >= FeatureLevel::SEQUENCER;
-        if has_sequencer && !it.freshness.is_proven() {
+        if !it.freshness.is_proven() {
             let has_excess = it.cache.bytes() > Some(bytes_max);
             if has_excess && now_ns >= it.next_request_ns {
                 it.next_request_ns = now_ns + RETRY_NS;
@@ -433,13 +430,8 @@ impl Evictor {
             }
             return it.behind_since_ns = None;
         }
-        let rounds_max = if has_sequencer {
-            ROUNDS_MAX
-        } else {
-            PAXOS_ROUNDS_MAX
-        };
         let mut steps = KEYS_PER_EVENT;
-        while is_current && exceeds(&it.cache) && it.rounds.len() < rounds_max {
+        while is_current && exceeds(&it.cache) && it.rounds.len() < ROUNDS_MAX {
             let mut victims = it.cache.choose(cx.now, &self.reads, bytes_max, &mut steps);
             if victims.is_empty() {
                 break;

@@ -38,9 +38,8 @@ use bytes::Bytes;
 use mds_commands::{Expiry, OrphanList, Reply};
 use mds_exec::Maintenance;
 use mds_storage::store::{Dead, Ledger, PartitionState};
+use mds_types::PartitionId;
 use mds_types::database::{client_key, database_of, prefix};
-use mds_types::slot::slot_of;
-use mds_types::{FeatureLevel, PartitionId};
 
 use super::{Context, Job};
 use crate::loading::{holds_load, is_loading};
@@ -152,9 +151,9 @@ fn reaches_all_replicas(cx: &Context<'_>, partition: PartitionId) -> bool {
 /// Expired keys with the same value here may share a round.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Group {
-    /// Those of a partition, or below [`FeatureLevel::EXPIRY_ACROSS_SLOTS`] of a slot.
+    /// Those of a partition.
     Shared {
-        place: u16,
+        partition: PartitionId,
         database: Option<u8>,
     },
     Alone(Bytes),
@@ -167,16 +166,14 @@ fn group_of(cx: &Context<'_>, key: &Bytes, cost: Cost) -> Group {
     let partition = cx.partition_of(key);
     let has_one_replica = || cx.rings.write_replicas(partition).nodes().len() == 1;
     // A round can add pages only to the slot of its first key, so a long hash has its own.
-    if cost.has_pages || !(is_evictable(cx.view, key) || has_one_replica()) {
+    if cost.has_pages || !(is_evictable(key) || has_one_replica()) {
         return Group::Alone(key.clone());
     }
-    let place = if cx.view.level >= FeatureLevel::EXPIRY_ACROSS_SLOTS {
-        partition.0
-    } else {
-        slot_of(key)
-    };
     let database = database_of(key);
-    Group::Shared { place, database }
+    Group::Shared {
+        partition,
+        database,
+    }
 }
 
 fn ask_store(cx: &mut Context<'_>, id: u64, query: GarbageQuery) {
@@ -297,7 +294,7 @@ impl Collector {
     /// Begins the work that is due, as far as the limits allow.
     pub(crate) fn collect(&mut self, cx: &mut Context<'_>) {
         self.can_continue = false;
-        let may_delete = cx.view.level >= FeatureLevel::VOTES && cx.is_serving && !cx.is_draining;
+        let may_delete = cx.is_serving && !cx.is_draining;
         let Some(slowest_ms) = cx.time.slowest_ms(cx.now).filter(|_| may_delete) else {
             return;
         };
@@ -367,7 +364,7 @@ impl Collector {
             let is_closed = is_loading(cx.view, &key) && !mds_types::planted!(SweepWhileLoading);
             if is_closed || !is_collector_of(cx, partition) {
                 self.scans.missed(partition, cx.now.mono_ns);
-            } else if !reaches_all_replicas(cx, partition) && !is_evictable(cx.view, &key) {
+            } else if !reaches_all_replicas(cx, partition) && !is_evictable(&key) {
                 self.scans.await_replicas(partition);
             } else {
                 room -= usize::from(is_new_round);

@@ -22,8 +22,6 @@
 //! 2. A node that may have missed messages is told the sender's position before it gets further
 //!    ones. Its front-end then closes its subscribers.
 //! 3. A node that may have missed a change gets no further ones until it has the full state again.
-//! 4. Below [`FeatureLevel::NUMBERED_MESSAGES`] only the messages that leave from one node keep
-//!    their order, and losses are not detected.
 
 mod inbox;
 
@@ -32,7 +30,7 @@ use std::collections::BTreeSet;
 use mds_cluster::{ClusterView, MemberState};
 use mds_dynamo::net::links::{Links, Position};
 use mds_dynamo::ticker::QUIET_TICK_NS;
-use mds_types::{FeatureLevel, NodeId, planted};
+use mds_types::{NodeId, planted};
 
 use super::Context;
 use crate::Driver;
@@ -53,8 +51,6 @@ pub(crate) struct PubSub {
     clock_version: u64,
     /// Nodes that have to be told this node's position.
     to_resume: BTreeSet<NodeId>,
-    /// Nodes that were sent every message that was published before this start was acknowledged.
-    early_receivers: BTreeSet<NodeId>,
     /// When the first turn ended, and when the last tick was.
     started_ns: Option<u64>,
     tick_ns: u64,
@@ -91,17 +87,6 @@ impl PubSub {
         proposed_at: Option<u64>,
     ) {
         let peers: Vec<NodeId> = links.connected().collect();
-        if view.level < FeatureLevel::NUMBERED_MESSAGES {
-            if !is_admitted(view) && !planted!(EarlyMessagesUncounted) {
-                return self.publish_early(now_ns, view, links, message);
-            }
-            self.inbox.released.push(message.clone());
-            let message = Message::Publish(message);
-            for peer in peers {
-                links.publish(peer, &message);
-            }
-            return;
-        }
         self.resume_peers(now_ns, view, links);
         let after: Vec<_> = links.publish_clock.since(self.clock_version).collect();
         let position = self.next_position(now_ns, view, links);
@@ -122,28 +107,6 @@ impl PubSub {
         (self.inbox).receive((view.me, position), after, message, proposed_at);
     }
 
-    /// Until its start is acknowledged, the cluster's level may be higher than this node knows. The
-    /// message is counted, so the others see a gap when they are told this node's position. A node
-    /// that lacks one of these messages gets no later one before that.
-    fn publish_early(
-        &mut self,
-        now_ns: u64,
-        view: &ClusterView,
-        links: &mut Links,
-        message: Publish,
-    ) {
-        if self.number == 0 && view.members.contains_key(&view.me) {
-            self.early_receivers = links.connected().collect();
-        }
-        self.number += 1;
-        self.published_ns = now_ns;
-        let own = (view.me, self.position(view));
-        self.inbox.receive(own, Vec::new(), message.clone(), None);
-        let message = Message::Publish(message);
-        self.early_receivers
-            .retain(|peer| links.publish(*peer, &message));
-    }
-
     /// Publishes a message of this node's front-end. True if no other message has to precede it
     /// here: the front-end then delivers it at once, and does not get it back.
     pub(crate) fn publish_for_front(
@@ -159,13 +122,11 @@ impl PubSub {
 
     /// Messages may have been lost with the node that was to publish them. All nodes see a gap.
     pub(crate) fn note_loss(&mut self, (now_ns, view): (u64, &ClusterView), links: &mut Links) {
-        if view.level >= FeatureLevel::NUMBERED_MESSAGES {
-            let takeovers = links.publish_clock.takeovers().saturating_add(1);
-            self.on_takeovers(links, takeovers);
-            let position = self.next_position(now_ns, view, links);
-            self.inbox.resume(view.me, position, true);
-            self.to_resume.extend(links.connected());
-        }
+        let takeovers = links.publish_clock.takeovers().saturating_add(1);
+        self.on_takeovers(links, takeovers);
+        let position = self.next_position(now_ns, view, links);
+        self.inbox.resume(view.me, position, true);
+        self.to_resume.extend(links.connected());
     }
 
     fn position(&self, view: &ClusterView) -> Position {
@@ -181,7 +142,7 @@ impl PubSub {
 
     /// Tells the nodes that may have missed messages where these continue.
     fn resume_peers(&mut self, now_ns: u64, view: &ClusterView, links: &mut Links) {
-        if self.to_resume.is_empty() || view.level < FeatureLevel::NUMBERED_MESSAGES {
+        if self.to_resume.is_empty() {
             return;
         }
         // With the whole clock, a node that has just started hears at once of the messages of
@@ -199,7 +160,7 @@ impl PubSub {
         self.clock_version = 0;
     }
 
-    /// Takes a message without a number.
+    /// Takes a message without a number, which a new node of 0.6.0 sends until it knows the level.
     pub(crate) fn on_publish(&mut self, message: Publish) {
         self.inbox.released.push(message);
     }
@@ -257,7 +218,6 @@ impl PubSub {
         self.in_sync.remove(&peer);
         self.to_resync.push(peer);
         self.to_resume.insert(peer);
-        self.early_receivers.remove(&peer);
         self.inbox.await_position(peer);
     }
 

@@ -12,7 +12,7 @@ use crate::api::{Now, Op, Outcome, RequestError, Tag};
 use crate::layers::Layers;
 use crate::paxos;
 use crate::paxos::{Caller, Operation, Proposer, Submission};
-use crate::sequencer::{Action, Command, Origin, sequenced};
+use crate::sequencer::{Action, Command, Origin};
 
 /// Where a changed record comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Layers {
 
     fn submit_job(&mut self, core: &mut Core, now: Now, job: Job) {
         match job {
-            Job::Repair(key) => match sequenced(&core.view, &key) {
+            Job::Repair(key) => match database_of(&key) {
                 Some(database) => self.touch(core, now, database, key),
                 None => self.with_proposer(core, now, |proposer, cx| {
                     proposer.repair(cx, key, paxos::Cause::ExpiryEvent)
@@ -75,7 +75,7 @@ impl Layers {
                 command,
                 deadline_ns,
             } => {
-                let Some(database) = keys.first().and_then(|key| sequenced(&core.view, key)) else {
+                let Some(database) = keys.first().and_then(|key| database_of(key)) else {
                     let submit = |it: &mut Proposer, cx: &mut paxos::Context<'_>| {
                         it.submit(cx, caller, keys, *command, deadline_ns);
                     };
@@ -93,7 +93,7 @@ impl Layers {
     /// Blocks a client, unless one of its keys has changed since its command found nothing, or the
     /// sequencer has left this node since then.
     pub(crate) fn block(&mut self, core: &mut Core, now: Now, client: Submission) {
-        let has_sequencer_left = client.awaited_sequencer(&core.view) == Some(core.view.me)
+        let has_sequencer_left = client.awaited_sequencer() == Some(core.view.me)
             && !self.sequencers.leads(&client.keys[0]);
         let (Operation::Block(wait), caller) = (client.operation, client.caller) else {
             return;

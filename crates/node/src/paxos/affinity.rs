@@ -22,7 +22,7 @@ use foldhash::HashSet;
 use mds_dynamo::net::links::{LinkId, Links};
 use mds_dynamo::observe::ability::Ability;
 use mds_dynamo::rings::Replicas;
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::NodeId;
 
 use super::evaluate::{Program, is_page};
 use super::recent_keys::RecentKeys;
@@ -113,11 +113,8 @@ impl Proposer {
     }
 
     /// Whether this is a plain command on a key that no other node is known to propose for.
-    fn is_cold(&self, cx: &Context<'_>, key: &[u8], program: &Program) -> bool {
-        cx.view.level >= FeatureLevel::BATCHED_REQUESTS
-            && program.spec().is_some()
-            && !program.finds_keys()
-            && !self.affinity.shared.may_contain(key)
+    fn is_cold(&self, key: &[u8], program: &Program) -> bool {
+        program.spec().is_some() && !program.finds_keys() && !self.affinity.shared.may_contain(key)
     }
 
     /// Whether a command runs on this node, even if that is not the distinguished proposer.
@@ -127,14 +124,13 @@ impl Proposer {
         keys: &[Bytes],
         program: &Program,
     ) -> bool {
-        let do_acceptors_wake = cx.view.level >= FeatureLevel::WAKING_REPLICAS;
-        let ([key], true) = (keys, do_acceptors_wake || !program.may_unblock()) else {
+        let [key] = keys else {
             return false;
         };
         let is_here = self.affinity.received.remove(key)
             || self.recent.allows_fast_path(key)
             || self.queue.holds(key)
-            || self.is_cold(cx, key, program);
+            || self.is_cold(key, program);
         if !is_here || self.contention.is_contended(cx.now, key) || !cx.is_serving {
             return false;
         }

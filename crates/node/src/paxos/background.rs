@@ -137,15 +137,15 @@ pub(super) enum Clearance {
 }
 
 /// Whether a replica may hold a write of this key that no majority has.
-fn takes_weak_writes(cx: &Context<'_>, key: &Bytes) -> bool {
-    !is_page(key) && !is_evictable(cx.view, key)
+fn takes_weak_writes(key: &Bytes) -> bool {
+    !is_page(key) && !is_evictable(key)
 }
 
 /// Whether a round in the background could get all the promises that it needs to write this key.
 pub(super) fn can_hear_all(cx: &Context<'_>, key: &Bytes) -> bool {
     let acceptors = cx.acceptors(key);
     let holders = cx.rings.possible_holders(&acceptors);
-    is_evictable(cx.view, key) || holders.without(cx.usable(&acceptors)).is_empty()
+    is_evictable(key) || holders.without(cx.usable(&acceptors)).is_empty()
 }
 
 impl Preparing {
@@ -158,12 +158,12 @@ impl Preparing {
 impl Round {
     /// Whether invariant 3 applies. Eviction needs a new timestamp, by which the evictor sees that
     /// its own replica has merged the tombstones.
-    pub(super) fn is_backdated(&self, cx: &Context<'_>) -> bool {
+    pub(super) fn is_backdated(&self) -> bool {
         let is_collection = matches!(
             self.cause,
             Cause::Maintenance | Cause::ExpiryEvent | Cause::BlockedRepair
         );
-        is_collection && !is_evictable(cx.view, &self.keys[0])
+        is_collection && !is_evictable(&self.keys[0])
     }
 
     /// Whether this node refills the partition, and a promise keeps a copied record out.
@@ -204,7 +204,7 @@ impl Round {
             unheard = unheard.without(self.acceptors.index_of(cx.view.me).into_iter().collect());
         }
         let mut keys = changes.iter().map(|change| &self.keys[change.key]);
-        if unheard.is_empty() || !keys.any(|key| takes_weak_writes(cx, key)) {
+        if unheard.is_empty() || !keys.any(|key| takes_weak_writes(key)) {
             return Clearance::Propose;
         }
         let until_ns = match adjacent {

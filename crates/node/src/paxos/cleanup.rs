@@ -154,7 +154,7 @@ impl Cleanup {
 }
 
 impl Proposer {
-    /// Does the periodic work. The store must be open, and the feature level must allow Paxos.
+    /// Does the periodic work. The store must be open.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.cleanup.poll_store(cx);
         self.backdating.begin(cx.clock.last());

@@ -24,7 +24,6 @@ use super::evaluate::{Events, Program, Published};
 use super::{Caller, Completion, Operation, Submission};
 use crate::api::{Now, RequestError, Tag};
 use crate::keyspace::{BlockedClients, PubSub};
-use crate::sequencer::sequenced;
 use crate::{CoreConfig, CoreStats};
 
 /// A result or a request of the proposer. The core handles them in order after each call.
@@ -147,11 +146,6 @@ impl Context<'_> {
 
     pub(crate) fn partition_of(&self, key: &[u8]) -> PartitionId {
         partition_of(key, self.rings.partition_count())
-    }
-
-    /// The database of a key, if its commands go through a sequencer.
-    pub(super) fn sequenced(&self, key: &[u8]) -> Option<u8> {
-        sequenced(self.view, key)
     }
 
     /// The replicas of a key in every ring that is written to.

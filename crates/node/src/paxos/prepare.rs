@@ -9,7 +9,7 @@ use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::{Promises, Rejection, ReplicaRequest};
 use mds_dynamo::observe::ability::RECHECK_NS;
 use mds_protocol::quorum::{ABSENT_BASE, Outcome as Quorum, PrepareQuorum, ReplicaSet};
-use mds_types::{Epoch, FeatureLevel, NodeId, Version};
+use mds_types::{Epoch, NodeId, Version};
 
 use super::background::{Cause, Clearance};
 use super::decide::Decision;
@@ -95,9 +95,7 @@ impl Round {
         let Phase::Preparing(preparing) = &self.phase else {
             return;
         };
-        // A silent acceptor may have had an intent of an earlier round, which must not be lost.
-        let are_intents_restored = cx.view.level >= FeatureLevel::RESTORED_INTENTS;
-        if self.keys.len() == 1 || are_intents_restored && !preparing.had_intent {
+        if self.keys.len() == 1 || !preparing.had_intent {
             self.abort(cx);
         }
     }
@@ -119,7 +117,7 @@ impl Proposer {
         };
         let (ballot, epoch) = match round.adjacent_ballot.take() {
             Some(adjacent) => adjacent,
-            None if round.is_backdated(cx) => {
+            None if round.is_backdated() => {
                 (self.backdating.ballot(cx, ballot, epoch, above), epoch)
             }
             None => (ballot, epoch),

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
+use mds_types::database::database_of;
 use mds_types::{Epoch, Hlc, NodeId, TopologyVersion, Version};
 
 use super::accept::{Accepting, Committed};
@@ -19,7 +20,6 @@ use super::background::Cause;
 use super::cleanup::LONG_ROUND_TRIPS;
 use super::evaluate::{DryRun, Maintenance, Replies};
 use super::prepare::Preparing;
-use super::provisional::AwaitingAcks;
 use super::queue::Start;
 use super::submission::{Queued, bytes_of};
 use super::table::Entry;
@@ -36,8 +36,6 @@ pub(super) enum Phase {
     /// Before the first try, or between two.
     Waiting,
     Preparing(Box<Preparing>),
-    /// The result waits until its provisional replies are acknowledged.
-    AwaitingAcks(Box<AwaitingAcks>),
     Accepting(Accepting),
     /// The callers have their replies. The round waits for the remaining acceptors.
     Committed(Committed),
@@ -136,7 +134,7 @@ impl Proposer {
 
     /// Starts a round without commands, unless a round on the key is in flight anyway.
     pub(crate) fn repair(&mut self, cx: &mut Context<'_>, key: Bytes, cause: Cause) {
-        if let Some(database) = cx.sequenced(&key) {
+        if let Some(database) = database_of(&key) {
             self.outputs.push(Output::Sequenced(database));
         } else if self.queue.hold(&key) {
             self.start_for(cx, vec![key], Vec::new(), cause);
@@ -256,14 +254,12 @@ impl Proposer {
                 }
             }
             Phase::Preparing(_) => self.check_promises(cx, round, None),
-            Phase::AwaitingAcks(_) => self.check_acks(cx, round, None),
             Phase::Accepting(_) | Phase::Committed(_) | Phase::Ended => {}
         }
     }
 
     pub(super) fn on_node_lost(&mut self, cx: &mut Context<'_>, round: &mut Round, peer: NodeId) {
         match (&mut round.phase, round.acceptors.index_of(peer)) {
-            (Phase::AwaitingAcks(_), _) => self.check_acks(cx, round, Some(peer)),
             (Phase::Preparing(preparing), Some(index)) if round.awaited == 0 => {
                 preparing.fail(index);
                 self.check_promises(cx, round, None);

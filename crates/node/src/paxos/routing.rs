@@ -27,7 +27,6 @@
 //! [`shortcut`]: super::shortcut
 
 use bytes::Bytes;
-use mds_cluster::ClusterView;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::{status_of, version_of};
 use mds_dynamo::net::links::{LinkId, Links};
@@ -36,7 +35,7 @@ use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
 use mds_types::database::database_of;
 use mds_types::limits::FRAME_BYTES_MAX;
-use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, TopologyVersion, Version};
+use mds_types::{Epoch, Hlc, NodeId, TopologyVersion, Version};
 
 use super::evaluate::{Program, Reply};
 use super::provisional::ProvisionalReplies;
@@ -88,13 +87,12 @@ pub(super) struct Forwarded {
 
 impl Submission {
     /// For a blocked client of a database, the sequencer that has found nothing for it.
-    pub(crate) fn awaited_sequencer(&self, view: &ClusterView) -> Option<NodeId> {
+    pub(crate) fn awaited_sequencer(&self) -> Option<NodeId> {
         let Operation::Block(wait) = &self.operation else {
             return None;
         };
         let is_in_database = database_of(self.keys.first()?).is_some();
-        let waits_there = is_in_database && view.level >= FeatureLevel::WAITS_AT_SEQUENCER;
-        waits_there.then_some(wait.seen.node)
+        is_in_database.then_some(wait.seen.node)
     }
 }
 
@@ -173,7 +171,7 @@ impl Proposer {
     /// Gives a submission to the distinguished proposer of its keys, which may be this node.
     pub(crate) fn route(&mut self, cx: &mut Context<'_>, submission: Submission) {
         let proposers = cx.proposers(&submission.keys[0]);
-        let sequencer = submission.awaited_sequencer(cx.view);
+        let sequencer = submission.awaited_sequencer();
         let sequencer = sequencer.filter(|node| cx.is_usable(*node));
         let forwarded = Forwarded {
             shortcut: sequencer.or_else(|| self.shortcut(cx, &submission, &proposers)),
@@ -211,7 +209,7 @@ impl Proposer {
                 it.tried = it.tried.union(ReplicaSet::from_iter([index]));
             }
             it.target = node;
-            it.provisional = ProvisionalReplies::new(cx, &it.submission);
+            it.provisional = ProvisionalReplies::default();
             *cx.pending_bytes += it.submission.operation.bytes();
             let mut message = to_wire(cx.now, &it.submission);
             let left_ns = cx
@@ -219,10 +217,9 @@ impl Proposer {
                 .saturating_sub(cx.now.mono_ns);
             message.timeout_ms = (left_ns / 1_000_000) as u32;
             (message.is_forced, message.is_shortcut) = (it.is_forced, shortcut.is_some());
-            message.acks_provisional = it.provisional.are_acked;
             message.clock = cx.clock.last().0;
             if let Operation::Run(program) = &it.submission.operation {
-                message.scripts = crate::codec::script_places(program, cx.view.level);
+                message.scripts = crate::codec::script_places(program);
             }
             let due_ns = it.submission.deadline_ns;
             let id = self.table.insert(Entry::Forwarded(Box::new(it)), due_ns);
@@ -272,10 +269,8 @@ impl Proposer {
         if let Some(id) = self.table.wait_of(tag)
             && let Some(forwarded) = self.take_forwarded(cx, id, None)
         {
-            if cx.view.level >= FeatureLevel::CANCELLED_WAITS {
-                let cancel = Message::CancelWait(CancelWait { id });
-                cx.links.tell(forwarded.target, &cancel);
-            }
+            let cancel = Message::CancelWait(CancelWait { id });
+            cx.links.tell(forwarded.target, &cancel);
             self.outputs
                 .push(Output::Unblock(forwarded.submission.caller));
         }
@@ -290,7 +285,6 @@ impl Proposer {
             link,
             id: message.id,
             wants_provisional: message.wants_provisional,
-            acks_provisional: message.acks_provisional,
         };
         let id = message.id;
         let peer = cx.links.peer(link).map(|(node, _)| node);
@@ -305,7 +299,7 @@ impl Proposer {
         let Some(key) = message.keys.first() else {
             return Err(RequestError::BadRequest(String::new()));
         };
-        if !cx.is_serving {
+        if !cx.is_serving || message.acks_provisional {
             return not_ready();
         }
         if cx.observe(Hlc(message.clock)).is_err() {
@@ -360,9 +354,6 @@ impl Proposer {
         let Some(forwarded) = self.take_forwarded(cx, reply.id, Some(peer)) else {
             return;
         };
-        if status_of(reply.status) == ForwardReply::UNKNOWN && forwarded.provisional.are_acked {
-            return self.take_over(cx, *forwarded);
-        }
         let Some(result) = completion_of(reply) else {
             // The node has done nothing, so the next one may try.
             return self.forward(cx, *forwarded);
@@ -557,7 +548,6 @@ mod tests {
             link: LinkId(1),
             id: 2,
             wants_provisional: true,
-            acks_provisional: false,
         };
         let result = InDoubt {
             version: version_of(9, 3),

@@ -16,7 +16,7 @@
 use bytes::Bytes;
 use mds_dynamo::net::links::Links;
 use mds_dynamo::rings::Replicas;
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::NodeId;
 
 use super::round::Round;
 use super::{Context, LossyCache, Operation, Proposer, Submission};
@@ -37,7 +37,7 @@ impl UsedElsewhere {
 
 /// The first of the nearest of the most able replicas, unless that is the distinguished proposer.
 fn nearer_proposer(cx: &Context<'_>, proposers: &Replicas) -> Option<NodeId> {
-    if cx.farthest_ns(proposers) == 0 || cx.view.level < FeatureLevel::NEAREST_PROPOSER {
+    if cx.farthest_ns(proposers) == 0 {
         return None;
     }
     let ability = |node: &NodeId| cx.ranking().of(*node, proposers);

@@ -6,7 +6,7 @@ use mds_dynamo::coordinator::write::{PlainWrite, Write, WriteClient, Writer};
 use mds_dynamo::net::links::LinkId;
 use mds_types::limits::SLOT_COUNT;
 use mds_types::slot::partition_of;
-use mds_types::{FeatureLevel, NodeId, Version};
+use mds_types::{NodeId, Version};
 
 use super::evaluate::{Program, Reply};
 use super::{Attempt, Context, Output, Proposer, reply_to_peer};
@@ -33,8 +33,6 @@ pub(crate) enum Caller {
         id: u64,
         /// The node wants a provisional reply before the accept phase.
         wants_provisional: bool,
-        /// The accept phase waits until the node acknowledges the provisional reply.
-        acks_provisional: bool,
     },
     /// The read with this id, which waits for the earlier commands on its key.
     Read(u64),
@@ -66,11 +64,10 @@ impl Caller {
                 link,
                 id,
                 wants_provisional,
-                acks_provisional,
             } => Some(Writer::Peer {
                 link,
                 id,
-                flags: [wants_provisional, acks_provisional],
+                wants_provisional,
             }),
             _ => None,
         }
@@ -81,11 +78,14 @@ impl From<Writer> for Caller {
     fn from(writer: Writer) -> Caller {
         match writer {
             Writer::Client(client) => Caller::Writer(client),
-            Writer::Peer { link, id, flags } => Caller::Peer {
+            Writer::Peer {
                 link,
                 id,
-                wants_provisional: flags[0],
-                acks_provisional: flags[1],
+                wants_provisional,
+            } => Caller::Peer {
+                link,
+                id,
+                wants_provisional,
             },
         }
     }
@@ -251,10 +251,9 @@ pub(super) fn bytes_of(commands: &[Queued]) -> usize {
 /// of `partitions` is given, in one partition.
 ///
 /// # Errors
-/// If one round cannot have these keys, or the cluster's feature level has no Paxos.
+/// If one round cannot have these keys.
 pub(crate) fn check_keys(
     keys: &[Bytes],
-    level: FeatureLevel,
     partitions: Option<u16>,
 ) -> Result<Vec<Bytes>, RequestError> {
     keys.iter().try_for_each(check_key)?;
@@ -271,11 +270,6 @@ pub(crate) fn check_keys(
     let group_of = |key| partition_of(key, partitions.unwrap_or(SLOT_COUNT));
     if keys[1..].iter().any(|key| group_of(key) != group_of(first)) {
         return refuse("all keys of a command must be in the same hash slot");
-    }
-    if level < FeatureLevel::VOTES {
-        let why = "not all members are known to support Paxos yet: try again, or upgrade the older \
-                   nodes";
-        return Err(RequestError::NotReady(why.to_owned()));
     }
     Ok(keys)
 }

@@ -7,7 +7,7 @@ use mds_dynamo::net::exchange::encode;
 use mds_dynamo::replica::is_key;
 use mds_exec::{Maintenance, Program};
 use mds_types::database::database_of;
-use mds_types::{FeatureLevel, Record, Version};
+use mds_types::{Record, Version};
 
 use super::pipelines::Position;
 use super::run::TOO_MANY_FETCHES;
@@ -166,7 +166,7 @@ impl Command {
         }
     }
 
-    pub(super) fn to_wire(&self, number: u64, level: FeatureLevel) -> SequencedCommand {
+    pub(super) fn to_wire(&self, number: u64) -> SequencedCommand {
         let mut message = SequencedCommand {
             number,
             keys: self.keys.clone(),
@@ -194,7 +194,7 @@ impl Command {
             }
             Action::Run(program) => {
                 message.words = program.words().to_vec();
-                message.scripts = crate::codec::script_places(program, level);
+                message.scripts = crate::codec::script_places(program);
                 match program.maintenance() {
                     Some(_) => CommandKind::Maintenance,
                     None => CommandKind::Program,

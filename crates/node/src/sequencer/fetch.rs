@@ -18,7 +18,7 @@ use super::mailbox::Scope;
 use super::round::Round;
 use super::run::Run;
 use super::term::{Phase, Term};
-use crate::upgrade::first_batch::needs_rewrite;
+use crate::sequencer::first_batch::needs_rewrite;
 use crate::wire::{SequenceReply, Status, Step};
 
 /// The keys of one fetch, and the bytes after which a replica stops reading them.

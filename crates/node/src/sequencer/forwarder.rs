@@ -23,7 +23,7 @@ use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_types::database::prefix;
-use mds_types::{FeatureLevel, NodeId, Version, planted};
+use mds_types::{NodeId, Version, planted};
 
 use super::command::{Action, Answer, Command, Origin};
 use super::limits::COUNTED_BYTES_MAX;
@@ -252,8 +252,7 @@ impl Forwarder {
         };
         let mut requests = self.requests.iter().flatten();
         let has_client = requests.any(|request| !matches!(request.origin, Origin::Nobody));
-        // Nodes of older releases may not report their links.
-        if has_client || cx.view.level < FeatureLevel::ORDERED_CATCH_UP {
+        if has_client {
             return false;
         }
         let acceptors = cx.acceptors(&prefix(cx.database));

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use mds_commands::Reply;
 use mds_commands::search::{BUILD_STEP, Builds, CATALOG_KEY};
 use mds_exec::Program;
-use mds_types::FeatureLevel;
 use mds_types::database::key_in;
 
 use super::mailbox::{Output, Scope};
@@ -50,15 +49,12 @@ impl Term {
     /// Asks for a step if one is due. Returns the time of the next one.
     pub(super) fn continue_builds(&mut self, cx: &mut Scope<'_>) -> Option<u64> {
         let catalog = match &mut self.indexes {
-            Indexes::Listed(catalog) if catalog.needs_steps(cx.view.level) => catalog,
+            Indexes::Listed(catalog) if catalog.needs_steps() => catalog,
             _ => return None,
         };
         if cx.now.mono_ns >= self.build_step_ns {
             self.build_step_ns = cx.now.mono_ns + RETRY_NS;
-            if self
-                .builds
-                .choose_turn(catalog, cx.view.level, cx.now.mono_ns)
-            {
+            if self.builds.choose_turn(catalog, cx.now.mono_ns) {
                 cx.output(Output::BuildStep);
             }
         }
@@ -73,7 +69,7 @@ impl Term {
         let Some(catalog) = self
             .indexes
             .catalog()
-            .filter(|catalog| catalog.needs_steps(FeatureLevel::KNOWN))
+            .filter(|catalog| catalog.needs_steps())
         else {
             self.builds = Builds::default();
             self.build_step_ns = 0;

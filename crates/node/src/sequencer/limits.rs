@@ -2,7 +2,6 @@
 //!
 //! **Invariant**: a command, a batch and a reply each fit into a message that all members accept.
 
-use mds_types::FeatureLevel;
 use mds_types::limits::COMMAND_BYTES_MAX;
 
 const MIB: usize = 1024 * 1024;
@@ -12,7 +11,7 @@ const MIB: usize = 1024 * 1024;
 pub(super) const COUNTED_BYTES_MAX: usize = 128 * MIB;
 
 /// The longest reply. Libraries ask for thousands of large documents in one query.
-const REPLY_BYTES_MAX: usize = 2048 * MIB;
+pub(super) const REPLY_BYTES_MAX: usize = 2048 * MIB;
 const _: () = assert!(REPLY_BYTES_MAX < crate::wire::MESSAGE_BYTES_MAX);
 
 /// The free memory that a finished reply needs. On its way to another node it is copied twice, and
@@ -22,30 +21,5 @@ pub(super) fn memory_to_send(reply_bytes: usize) -> usize {
         2 * reply_bytes
     } else {
         reply_bytes
-    }
-}
-
-/// Limits in bytes.
-pub(super) struct Limits {
-    pub command: usize,
-    pub written: usize,
-    pub reply: usize,
-}
-
-impl Limits {
-    pub(super) fn at(level: FeatureLevel) -> Limits {
-        let [command, written, reply] = if level >= FeatureLevel::LONG_REPLIES {
-            [COMMAND_BYTES_MAX, COMMAND_BYTES_MAX, REPLY_BYTES_MAX]
-        } else if level >= FeatureLevel::LARGE_VALUES {
-            [COMMAND_BYTES_MAX; 3]
-        } else {
-            // Older nodes close a link at a message of more than 512 MiB.
-            [256 * MIB, 192 * MIB, 384 * MIB]
-        };
-        Limits {
-            command,
-            written,
-            reply,
-        }
     }
 }

@@ -262,7 +262,7 @@ impl Scope<'_> {
             ToSequencer::Commands(sent) => {
                 let commands = sent.commands.iter();
                 let encode = |(number, it): &(u64, Result<Arc<Command>, _>)| {
-                    Some(it.as_ref().ok()?.to_wire(*number, self.view.level))
+                    Some(it.as_ref().ok()?.to_wire(*number))
                 };
                 Message::Commands(wire::Commands {
                     database,

@@ -41,6 +41,7 @@ mod command;
 mod count;
 mod early_reads;
 mod fetch;
+pub(crate) mod first_batch;
 mod forwarder;
 mod index_builds;
 mod lagging;
@@ -70,11 +71,10 @@ mod worker;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use mds_cluster::ClusterView;
 use mds_protocol::sequence::Acceptor;
 use mds_storage::store::{Acceptors, Ledger};
 use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
-use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion, Version};
+use mds_types::{Epoch, NodeId, TopologyVersion, Version};
 
 use crate::store_io::ReplyTo;
 use crate::wire::SequenceRequest;
@@ -92,11 +92,6 @@ use worker::RunWatch;
 
 /// This node asks for new epochs to close a gap this often, at most.
 const EPOCHS_WANTED_EVERY_NS: u64 = 20_000_000_000;
-
-/// The database of a key, if its commands go through a sequencer.
-pub(crate) fn sequenced(view: &ClusterView, key: &[u8]) -> Option<u8> {
-    database_of(key).filter(|_| view.level >= FeatureLevel::SEQUENCER)
-}
 
 /// The state of all roles for all databases.
 pub(crate) struct Sequencers {

@@ -14,7 +14,7 @@
 
 use mds_dynamo::observe::ability::Ability;
 use mds_dynamo::rings::Replicas;
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::NodeId;
 
 use super::locality::{Place, Survey};
 use super::mailbox::Scope;
@@ -75,20 +75,17 @@ impl Term {
     /// Whether a replica is in the primary region, and has a quorum near it. Then no client waits
     /// less for a sequencer elsewhere, because each batch of that one would cross to this region.
     fn commits_in_primary(&self, cx: &Scope<'_>, node: NodeId) -> bool {
-        cx.view.level >= FeatureLevel::PRIMARY_REGION
-            && cx.rings.config().regions.primary() == Some(cx.view.region_of(node))
+        cx.rings.config().regions.primary() == Some(cx.view.region_of(node))
             && self.majority_ns(cx, node) == Some(0)
     }
 
     /// The replicas in ring order, but the distant ones last, by what clients here would wait.
     fn nearest_first(&self, cx: &Scope<'_>, candidates: &Replicas) -> Vec<NodeId> {
         let mut nodes = candidates.nodes().to_vec();
-        if cx.view.level >= FeatureLevel::SHARED_DISTANCES {
-            nodes.sort_by_key(|node| match cx.distance_ns(*node) {
-                0 => 0,
-                distance_ns => distance_ns + self.majority_ns(cx, *node).unwrap_or(0),
-            });
-        }
+        nodes.sort_by_key(|node| match cx.distance_ns(*node) {
+            0 => 0,
+            distance_ns => distance_ns + self.majority_ns(cx, *node).unwrap_or(0),
+        });
         nodes
     }
 
@@ -173,12 +170,11 @@ impl Term {
             commands: &commands,
             distance_ns: &|one, other| ranking.distance_ns(one, other),
         };
-        let knows_distances = cx.view.level >= FeatureLevel::SHARED_DISTANCES;
-        if knows_distances && let Some(node) = self.locality.decide(cx.now.mono_ns, &survey) {
+        if let Some(node) = self.locality.decide(cx.now.mono_ns, &survey) {
             return Some(node);
         }
         // No move within a region may be one that a move by distance would undo.
-        let is_near = |node: &NodeId| !knows_distances || *node == me || survey.is_as_good(*node);
+        let is_near = |node: &NodeId| *node == me || survey.is_as_good(*node);
         let is_dominant = |node: &NodeId| {
             let count = counts.iter().find(|(other, _)| other == node);
             total >= COMMANDS_MIN && count.is_some_and(|it| it.1 * 10 >= total * DOMINANT_TENTHS)

@@ -14,8 +14,8 @@
 use std::collections::BTreeMap;
 
 use mds_protocol::quorum::ReplicaSet;
+use mds_types::NodeId;
 use mds_types::limits::REPLICAS_MAX;
-use mds_types::{FeatureLevel, NodeId};
 
 use super::mailbox::Scope;
 use super::round::only;
@@ -56,7 +56,7 @@ impl Routes {
 impl Term {
     /// Puts replicas of other regions behind a relay. Call it when no proposal is in flight.
     pub(super) fn choose_relays(&mut self, cx: &Scope<'_>) {
-        if cx.rings.config().regions.is_empty() || cx.view.level < FeatureLevel::REGIONS {
+        if cx.rings.config().regions.is_empty() {
             return;
         }
         let (usable, nodes) = (cx.usable(&self.acceptors), self.acceptors.nodes());

@@ -26,8 +26,8 @@ use mds_storage::store::{PartitionState, SequenceRefusal};
 use mds_types::database::{database_of, prefix};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{
-    Body, Collection, Epoch, FeatureLevel, Hlc, NodeId, Record, RingStage, RingUse,
-    TopologyVersion, Version, planted,
+    Body, Collection, Epoch, Hlc, NodeId, Record, RingStage, RingUse, TopologyVersion, Version,
+    planted,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -72,8 +72,6 @@ pub(super) struct Local {
     pub seen: Version,
     /// Without a gap: the ballot of its last batch, and the number of the last that it has merged.
     pub applied: Option<(Version, u64)>,
-    /// Before any ballot: when it last served a plain write or a Paxos round.
-    pub legacy_ns: Option<u64>,
 }
 
 #[derive(Default)]
@@ -98,7 +96,6 @@ pub(super) struct Replica {
     stirred_ns: u64,
     /// When the store has last failed to log a promise or a batch.
     pub unlogged_ns: Option<u64>,
-    legacy_ns: Option<u64>,
     /// When the lists, sorted sets and streams with each hash were last written.
     changes: Vec<Hlc>,
 }
@@ -140,10 +137,6 @@ impl Replica {
         self.seen > Version::default()
     }
 
-    pub(super) fn note_legacy_write(&mut self, now_ns: u64) {
-        self.legacy_ns = Some(now_ns);
-    }
-
     fn is_complete(&self, cx: &Scope<'_>) -> bool {
         !self.catch_up.is_active()
             && cx.ledger_entry().is_some_and(|entry| {
@@ -156,7 +149,6 @@ impl Replica {
         Local {
             seen: self.seen,
             applied: self.is_complete(cx).then_some(applied),
-            legacy_ns: self.legacy_ns.filter(|_| !self.is_fenced()),
         }
     }
 
@@ -200,8 +192,7 @@ impl Replica {
     /// Whether it is in the next ring for this database, and has no batch of both rings yet.
     pub(super) fn lacks_joint_batch(&self, cx: &Scope<'_>) -> bool {
         let (rings, partition) = (cx.rings, cx.partition());
-        cx.view.level >= FeatureLevel::SEQUENCER
-            && rings.stage() == RingStage::Stream
+        rings.stage() == RingStage::Stream
             && self.acceptor.ring() < rings.version()
             && rings.holds_in(RingUse::NEXT, partition, cx.view.me)
             && is_moving(rings, partition)
@@ -526,9 +517,7 @@ impl Replica {
             cx.output(Output::Flushed);
         }
         self.acceptor = done.acceptor.clone();
-        if let Some(batch) = &done.merged
-            && cx.view.level >= FeatureLevel::ORDERED_CATCH_UP
-        {
+        if let Some(batch) = &done.merged {
             self.backlog.push(batch, cx.now.mono_ns);
         }
         if let Some(batch) = done.op.step.batch() {

@@ -10,7 +10,7 @@ use mds_commands::Published;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::sequence::Batch;
 use mds_types::flush::FlushRecord;
-use mds_types::{Epoch, FeatureLevel, planted};
+use mds_types::{Epoch, planted};
 
 use super::mailbox::{Output, Scope, ToForwarder};
 use super::round::{Round, only};
@@ -167,17 +167,15 @@ impl Term {
         header.keys = self.count.keys;
         if let Some(command) = effects.flush {
             let at_ms = cx.now.wall_us / 1_000;
-            let is_recorded = cx.view.level >= FeatureLevel::FLUSH_IDS;
             header.is_flush = true;
             header.reload_stamp = (!effects.writes.is_empty()).then_some(top);
-            header.last_flush = is_recorded.then_some(FlushRecord { command, at_ms });
+            header.last_flush = Some(FlushRecord { command, at_ms });
         }
         header.has_indexes = self.indexes.exist();
         // A view from before the epoch of the last batch may not have its load yet.
         let may_miss_load = self.head.is_loading && cx.view.epoch < self.head.epoch;
         let is_closed = closed_in(cx.view, cx.database).is_some();
-        header.is_loading =
-            may_miss_load || is_closed && cx.view.level >= FeatureLevel::ORDERED_CATCH_UP;
+        header.is_loading = may_miss_load || is_closed;
         proposal.batch = Some(Arc::new(Batch::new(header, effects.writes)));
         self.send_batch(cx, proposal, effects.deleted_streams);
     }
@@ -199,7 +197,7 @@ impl Term {
 
     fn send_batch(&mut self, cx: &mut Scope<'_>, proposal: Proposal, deleted_streams: Vec<Bytes>) {
         let mut request = self.request(cx, Step::Accept);
-        request.is_in_order = cx.view.level >= FeatureLevel::ORDERED_CATCH_UP;
+        request.is_in_order = true;
         if let Some(batch) = &proposal.batch {
             (request.payload, request.keys) = (batch.bytes().clone(), deleted_streams);
             self.head = batch.header().clone();

@@ -1,28 +1,25 @@
 //! The requests of this node's clients that go to a sequencer.
 
 use bytes::Bytes;
-use mds_cluster::ClusterView;
 use mds_commands::Reply;
 use mds_dynamo::Core;
 use mds_dynamo::coordinator::write::{PlainWrite, Write};
-use mds_types::FeatureLevel;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::{DATABASE_COUNT, database_of};
 
 use super::sizes::SizeRequest;
-use super::{Action, Command, Origin, sequenced};
+use super::{Action, Command, Origin};
 use crate::api::{FRONT_RESP, Now, Op, Request, RequestError, RequestOptions, Tag};
 use crate::layers::Layers;
 use crate::paxos::Caller;
 
 /// The database whose sequencer has to run a request other than a plain write. A read on its own
 /// takes a quorum read.
-pub(crate) fn sequencer_of(view: &ClusterView, request: &Request) -> Option<u8> {
+pub(crate) fn sequencer_of(request: &Request) -> Option<u8> {
     match &request.op {
-        Op::Get { key } if request.options.is_pipelined => sequenced(view, key),
-        Op::Update { keys, .. } => sequenced(view, keys.first()?),
+        Op::Get { key } if request.options.is_pipelined => database_of(key),
+        Op::Update { keys, .. } => database_of(keys.first()?),
         Op::Flush { database, .. } | Op::Size { database } => {
-            let is_known = view.level >= FeatureLevel::FLUSH_MARKS;
-            Some(*database).filter(|it| is_known && *it < DATABASE_COUNT)
+            Some(*database).filter(|it| *it < DATABASE_COUNT)
         }
         _ => None,
     }

@@ -24,7 +24,7 @@ use mds_dynamo::coordinator::unavailable;
 use mds_exec::Environment;
 use mds_protocol::quorum::Needs;
 use mds_types::database::prefix;
-use mds_types::{FeatureLevel, planted};
+use mds_types::planted;
 
 use super::command::{Action, Command};
 use super::fetch::Purpose;
@@ -158,10 +158,7 @@ impl Term {
             return;
         }
         let reads_store = self.is_read_only || self.overlay.trim(applied, bytes_max);
-        let (may_count, now_ns) = (
-            reads_store && !self.is_read_only && cx.view.level >= FeatureLevel::FLUSH_MARKS,
-            cx.now.mono_ns,
-        );
+        let (may_count, now_ns) = (reads_store && !self.is_read_only, cx.now.mono_ns);
         let count_ns = self.count.next_step_ns(now_ns).filter(|_| may_count);
         let build_ns = self.continue_builds(cx);
         if self.queue.is_empty() && count_ns.is_none_or(|at_ns| at_ns > now_ns) {
@@ -297,9 +294,7 @@ impl Term {
 
     fn environment(&mut self, cx: &Scope<'_>) -> Environment {
         let mut environment = environment_at(cx, &prefix(cx.database), 0);
-        if environment.level >= mds_types::FeatureLevel::LARGE_VALUES {
-            environment.element_bytes_max = Some(cx.config.memory.budget().element);
-        }
+        environment.element_bytes_max = Some(cx.config.memory.budget().element);
         // The time of commands goes back only if the clock was set back by more than its bound.
         let behind_ms = self.now_ms.saturating_sub(environment.now_ms);
         if behind_ms <= cx.config.clock_skew_us_max / 1_000 {

@@ -11,7 +11,7 @@ use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Acceptor, Takeover};
 use mds_types::database::prefix;
-use mds_types::{Epoch, FeatureLevel, NodeId, Version, planted};
+use mds_types::{Epoch, NodeId, Version, planted};
 
 use super::mailbox::{Scope, Search, ToForwarder};
 use super::overlay::Overlay;
@@ -22,7 +22,7 @@ use super::run::Indexes;
 use super::sessions::Sessions;
 use super::term::{End, NOT_SERVING, Phase, Term};
 use crate::api::RequestError;
-use crate::upgrade::first_batch::{self, Leftovers};
+use crate::sequencer::first_batch::Leftovers;
 use crate::wire::{SequenceReply, Status, Step};
 
 /// Beyond a majority and their own round trip, the other reachable replicas are awaited this long.
@@ -185,13 +185,9 @@ impl Term {
     pub(super) fn prepare(&mut self, cx: &mut Scope<'_>, local: &Local) {
         let now_ns = cx.now.mono_ns;
         let give_up_ns = self.started_ns + takeover_ns_max(cx);
-        let quiet_ns = local
-            .legacy_ns
-            .map_or(0, |at_ns| at_ns + first_batch::QUIET_NS);
         let Phase::Starting(at_ns) = &mut self.phase else {
             return;
         };
-        *at_ns = (*at_ns).max(quiet_ns.min(self.started_ns + START_NS_MAX / 2));
         if now_ns < *at_ns {
             return;
         }
@@ -272,7 +268,7 @@ impl Term {
             let (drawn, replicas) = ((self.ballot, promises.epoch), self.acceptors.nodes().len());
             intent_keys = promises.leftovers.begin(&mut self.head, drawn, replicas);
             let is_empty = self.head.legacy_epoch == Epoch(0);
-            self.count.keys = (is_empty && cx.view.level >= FeatureLevel::FLUSH_MARKS).then_some(0);
+            self.count.keys = is_empty.then_some(0);
         }
         self.fastest = round.acked;
         self.begin_first_run(cx, intent_keys);

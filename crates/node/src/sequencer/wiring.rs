@@ -12,11 +12,12 @@ use mds_dynamo::rings::Replicas;
 use mds_dynamo::{CLOSED_BEHIND, Core};
 use mds_protocol::sequence::BatchId;
 use mds_types::database::{DATABASE_COUNT, database_of, prefix};
-use mds_types::{Epoch, FeatureLevel, NodeId, Version};
+use mds_types::limits::COMMAND_BYTES_MAX;
+use mds_types::{Epoch, NodeId, Version};
 
 use super::command::{Answer, Done};
 use super::index_builds::build_step;
-use super::limits::{COUNTED_BYTES_MAX, Limits};
+use super::limits::COUNTED_BYTES_MAX;
 use super::mailbox::{Output, RoleMessage, Scope};
 use super::replica::COMMIT_ROUND_TRIPS;
 use super::{Action, Command, Database, EPOCHS_WANTED_EVERY_NS, Origin, RunDone};
@@ -196,11 +197,7 @@ impl Layers {
             let why = "all keys of a command must be in the same database";
             return Err(RequestError::BadRequest(why.to_owned()));
         }
-        let (what, bytes, limit) = (
-            "command",
-            command.bytes(),
-            Limits::at(core.view.level).command,
-        );
+        let (what, bytes, limit) = ("command", command.bytes(), COMMAND_BYTES_MAX);
         if bytes > limit {
             return Err(RequestError::TooLarge { what, bytes, limit });
         }
@@ -410,7 +407,7 @@ impl Layers {
         let wanted = memory.excess() + (memory.budget().pending / 2).saturating_sub(memory.room());
         let bytes_max = sequencers.backlog_bytes().saturating_sub(wanted);
         sequencers.limit_backlogs(bytes_max.min(memory.budget().batch_backlog));
-        if core.view.level >= FeatureLevel::ORDERED_CATCH_UP && !sequencers.store_expects_batches {
+        if !sequencers.store_expects_batches {
             sequencers.store_expects_batches = true;
             core.store.batch.expects_batches = true;
         }
@@ -440,10 +437,9 @@ impl Layers {
     }
 
     /// Whether this replica may store a plain write of a key, or take part in a Paxos round on it.
-    pub(crate) fn admits_unsequenced(&mut self, now: Now, key: &[u8]) -> bool {
+    pub(crate) fn admits_unsequenced(&self, key: &[u8]) -> bool {
         database_of(key).is_none_or(|database| {
-            let replica = &mut self.sequencers.databases[usize::from(database)].replica;
-            replica.note_legacy_write(now.mono_ns);
+            let replica = &self.sequencers.databases[usize::from(database)].replica;
             !replica.is_fenced() || mds_types::planted!(WeakWritePassesSequencer)
         })
     }

@@ -66,7 +66,7 @@ pub struct Quorum {
     pub replicas: u64,
     /// A record with this many copies is on a member of every snapshot among these replicas.
     pub copies: u8,
-    /// The replicas themselves. Empty below feature level 15.
+    /// The replicas themselves.
     pub nodes: Vec<NodeId>,
 }
 

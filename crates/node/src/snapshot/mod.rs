@@ -37,7 +37,7 @@ use std::collections::VecDeque;
 use mds_dynamo::Core;
 use mds_dynamo::net::links::LinkId;
 use mds_dynamo::slab::Slab;
-use mds_types::{FeatureLevel, NodeId, TopologyVersion};
+use mds_types::{NodeId, TopologyVersion};
 
 use crate::api::{Now, Outcome, RequestError, Tag};
 use crate::layers::Layers;
@@ -194,11 +194,6 @@ impl Layers {
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
         core.coordinating()?;
-        if core.view.level < FeatureLevel::BACKUPS {
-            let why = "a backup needs feature level 11: finish the upgrade first";
-            return Err(RequestError::NotReady(why.to_owned()));
-        }
-        let has_deltas = core.view.level >= FeatureLevel::DELTAS;
         let work = match op {
             SnapshotOp::Release(snapshot) => {
                 self.snapshots
@@ -216,17 +211,12 @@ impl Layers {
                 tracks_changes,
             } => {
                 let count = core.rings.partition_count();
-                let tracks_changes = *tracks_changes && has_deltas;
                 Work::Take(take::Taking::new(
                     partitions,
                     *whatever_is_left,
-                    tracks_changes,
+                    *tracks_changes,
                     count,
                 )?)
-            }
-            SnapshotOp::Changes(_) if !has_deltas => {
-                let why = "reading changes needs feature level 13: finish the upgrade first";
-                return Err(RequestError::NotReady(why.to_owned()));
             }
             SnapshotOp::Changes(queries) => Work::Changes(changes::ChangeReading::new(queries)?),
             SnapshotOp::Page { token, after } => {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mds_protocol::sequence::Acceptor;
 use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_types::slot::partition_of_slot;
-use mds_types::{FeatureLevel, NodeId, PartitionId, RingUse, TopologyVersion, planted};
+use mds_types::{NodeId, PartitionId, RingUse, TopologyVersion, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::plan::Choice;
@@ -390,12 +390,7 @@ impl Taking {
             };
             snapshot.partitions.push((token, choice.has_quorum));
             if self.tracks_changes {
-                let mut quorum = choice.quorum.clone();
-                // An older node would not notice that no member lists the settled epochs.
-                if core.view.level < FeatureLevel::NAMED_REPLICAS {
-                    quorum.nodes.clear();
-                }
-                snapshot.quorums.push(quorum);
+                snapshot.quorums.push(choice.quorum.clone());
             }
         }
         snapshot

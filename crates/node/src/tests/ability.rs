@@ -66,7 +66,7 @@ pub(super) fn see_all_alive(trio: &mut Trio) {
 
 /// A cluster in which each key has one replica, and the replica of database 0.
 pub(super) fn with_one_replica() -> (Trio, u64) {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     change_views(&mut trio, |view| {
         let config = &mut Arc::make_mut(&mut view.rings).current.config;
         (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
@@ -100,7 +100,7 @@ fn a_slow_or_hung_disk_of_the_sequencer_delays_no_client_for_a_second() {
 #[test]
 fn a_slow_or_hung_disk_of_the_proposer_delays_no_client_for_a_second() {
     for (group_ms, idle_ms) in [(1_500, 0), (1_500, 3_000), (60 * MINUTE_MS, 3_000)] {
-        let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+        let mut trio = Trio::new();
         let [first, second, third] = paxos::replicas(&mut trio, "n");
         for node in [first, second, third] {
             ask_within(&mut trio, node, plain("INCR n"), 1_000);
@@ -301,7 +301,7 @@ fn a_script_that_finds_its_keys_needs_few_fetches_at_a_sequencer_with_a_gap() {
 
 #[test]
 fn a_handover_is_one_takeover_even_if_the_old_sequencer_had_no_clients() {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     let [first, second, _] = replicas(&mut trio);
     ask(&mut trio, second, command("INCR k"));
     trio.pass_ms(100);

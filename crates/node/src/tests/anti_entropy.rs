@@ -339,6 +339,9 @@ fn a_replica_whose_past_is_another_one_copies_the_partition_anew() {
     trio.node(3).io.store().merge(&[rogue]).unwrap();
     trio.enter(4);
     trio.pass_ms(6_000);
+    // A refill begins when the epoch of the wipe is closed.
+    trio.enter(6);
+    trio.pass_ms(6_000);
     assert!(trio.sync_stats(3).rebuilt >= 1);
     let copied = trio.sync_stats(3);
     assert!(copied.partitions_streamed >= 1);
@@ -392,6 +395,9 @@ fn a_copy_whose_source_is_lost_goes_on_from_one_that_has_settled_less() {
 
     trio.revive(3);
     trio.kill(1);
+    trio.exclude(1);
+    trio.pass_ms(500);
+    trio.enter(5);
     trio.pass_ms(5_000);
     let copied = trio.node(3).io.ledger();
     for partition in all() {
@@ -424,6 +430,8 @@ fn what_was_given_up_comes_back_with_all_that_was_acknowledged() {
     trio.revive(3);
     trio.order(2, LedgerOrder::Wipe((0..8).map(PartitionId).collect()));
     assert_eq!(trio.stored("key-0")[2], None);
+    trio.pass_ms(500);
+    trio.enter(5);
     trio.pass_ms(5_000);
     let ledger = trio.node(2).io.ledger();
     let mut states = ledger.partitions().map(|(_, entry)| &entry.state);

@@ -2,13 +2,12 @@
 
 use mds_commands::Reply;
 use mds_exec::{Program, Script, Transaction};
-use mds_types::FeatureLevel;
 
 use super::paxos::{replicas, reply_of};
 use super::*;
 
-fn at(level: FeatureLevel) -> Trio {
-    let mut trio = Trio::knowing(level);
+fn warm() -> Trio {
+    let mut trio = Trio::new();
     for node in 1..=3 {
         trio.put(node, "first", "x").unwrap();
     }
@@ -34,7 +33,7 @@ fn traffic(trio: &mut Trio, node: u64, ops: Vec<Op>) -> (Vec<Message>, usize) {
 
 /// The first node has missed the second write of the key `k`.
 pub(super) fn with_stale_first_node(old: &str, new: &str) -> Trio {
-    let mut trio = at(FeatureLevel::KNOWN);
+    let mut trio = warm();
     trio.put(2, "k", old).unwrap();
     trio.lost.insert((id(2), id(1)));
     trio.put(2, "k", new).unwrap();
@@ -46,7 +45,7 @@ pub(super) fn with_stale_first_node(old: &str, new: &str) -> Trio {
 fn a_pipeline_takes_one_frame_for_each_replica_and_equal_values_stay_where_they_are() {
     let value = "v".repeat(1_000);
     let keys = || (0..16).map(|number| format!("{{t}}{number}"));
-    let mut trio = at(FeatureLevel::KNOWN);
+    let mut trio = warm();
     let (messages, _) = traffic(&mut trio, 1, keys().map(|it| put(&it, &value)).collect());
     assert_eq!(messages.len(), 2 * 2, "{messages:?}");
     trio.answers.clear();
@@ -72,7 +71,7 @@ fn a_replica_that_differs_sends_its_record_at_once() {
 
 #[test]
 fn the_reads_of_a_turn_ask_one_peer_whatever_their_partitions() {
-    let mut trio = at(FeatureLevel::KNOWN);
+    let mut trio = warm();
     for node in 1..=3 {
         let reads = (0..32).map(|number| get(&format!("k{number}")));
         assert_eq!(traffic(&mut trio, node, reads.collect()).0.len(), 2);
@@ -84,7 +83,7 @@ fn a_shared_read_goes_on_when_its_peer_fails_or_the_view_changes() {
     let events: [fn(&mut Trio); 3] = [
         |trio| trio.kill(2),
         |trio| trio.frozen.extend([id(2)]),
-        |trio| trio.learn_of(1, FeatureLevel::KNOWN),
+        |trio| trio.renew_view(1),
     ];
     for (event, steps) in events.iter().flat_map(|it| [(it, 0), (it, 1)]) {
         let mut trio = with_stale_first_node("old", "new");
@@ -100,14 +99,6 @@ fn a_shared_read_goes_on_when_its_peer_fails_or_the_view_changes() {
 }
 
 #[test]
-fn older_nodes_get_no_batches() {
-    let mut trio = at(FeatureLevel::BACKUPS);
-    let (messages, _) = traffic(&mut trio, 1, vec![put("k", "v"), get("first")]);
-    assert_eq!(messages.len(), 2 * 2 + 2);
-    assert!(!messages.iter().any(|it| matches!(it, Message::Batch(_))));
-}
-
-#[test]
 fn the_text_of_a_script_crosses_a_link_once_and_again_after_a_reconnect() {
     let text = format!(
         "--{}\nreturn redis.call('incr', KEYS[1])",
@@ -115,7 +106,7 @@ fn the_text_of_a_script_crosses_a_link_once_and_again_after_a_reconnect() {
     );
     let in_database = [&mds_types::database::prefix(0)[..], b"k"].concat();
     for (key, is_transaction) in [(&b"k"[..], false), (b"k", true), (&in_database, false)] {
-        let (mut trio, keys) = (at(FeatureLevel::KNOWN), vec![Bytes::copy_from_slice(key)]);
+        let (mut trio, keys) = (warm(), vec![Bytes::copy_from_slice(key)]);
         let key = String::from_utf8_lossy(key).into_owned();
         let [first, _, third] = replicas(&mut trio, &keys[0]);
         let named = vec![Bytes::from("k")];
@@ -145,7 +136,7 @@ fn the_text_of_a_script_crosses_a_link_once_and_again_after_a_reconnect() {
 
 #[test]
 fn a_replica_proposes_for_a_cold_key_itself_until_another_node_uses_the_key() {
-    let mut trio = at(FeatureLevel::KNOWN);
+    let mut trio = warm();
     let [first, second, third] = replicas(&mut trio, "k");
     let mut proposer_for = |node| {
         let votes = |trio: &mut Trio| [1, 2, 3].map(|it| trio.node(it).core.stats().votes);

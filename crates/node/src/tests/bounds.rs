@@ -5,7 +5,6 @@ use std::sync::atomic::AtomicU64;
 
 use mds_exec::Program;
 use mds_mutations::{Mutation, assert_noticed};
-use mds_types::FeatureLevel;
 use mds_types::database::key_in;
 
 use super::collections::knowing_all;
@@ -119,23 +118,6 @@ fn a_victim_that_a_client_deletes_first_costs_no_other_key() {
 }
 
 #[test]
-fn below_the_level_of_sequencers_a_slow_store_costs_no_further_key() {
-    let mut trio = super::sequencer::before_sequencer();
-    let [first, _, _] = replicas(&mut trio, key(CACHE, 0));
-    agree(&mut trio, Some(BOUND_BYTES), Some(1));
-    write(&mut trio, first, CACHE, 0..10);
-    trio.node(first).group_ms = 5;
-    for number in 10..14 {
-        let write = put(&key(CACHE, number), &"x".repeat(1_000));
-        trio.submit(first, write, RequestOptions::default());
-    }
-    for _ in 0..400 {
-        trio.step_for_us(500);
-    }
-    assert_eq!(left(&mut trio, first, CACHE), Vec::from_iter(4..14));
-}
-
-#[test]
 fn a_node_that_may_have_missed_the_end_of_a_bound_evicts_nothing() {
     let mut trio = knowing_all();
     write(&mut trio, 1, CACHE, 0..20);
@@ -224,7 +206,7 @@ fn a_cache_fills_its_limit_with_more_keys_than_memory_holds_also_after_a_restart
     trio.kill(first);
     trio.restart(first);
     let mut view = ClusterView::clone(&view_of(id(first)));
-    (view.level, view.my_boot) = (FeatureLevel::KNOWN, 2);
+    view.my_boot = 2;
     view.members.get_mut(&id(first)).unwrap().boot = 2;
     trio.node(first).core.on_view(Arc::new(view));
     trio.revive(first);
@@ -318,19 +300,13 @@ fn an_evictor_that_is_paused_in_a_round_does_not_repeat_the_work_of_its_successo
     }
 }
 
-/// A cluster in which a replica skips the batches that it has missed.
-fn leaving_gaps() -> Trio {
-    let mut trio = Trio::knowing(FeatureLevel::SHARED_READS);
-    trio.pass_ms(200);
-    trio
-}
-
 /// Keys that a cache loses although it never exceeds its limit. `first` misses the deletions and
 /// gets no hints, because `second` dies when it returns.
 fn lost_by_a_replica_with_a_gap() -> usize {
-    let mut trio = leaving_gaps();
+    let mut trio = knowing_all();
     let [first, second, third] = replicas(&mut trio, key(CACHE, 0));
     small_pools(&mut trio, third);
+    trio.keep_no_backlogs();
     stream(&mut trio, second, 0..1_000);
     trio.kill(first);
     run_on(&mut trio, second, "DEL", 500..900);

@@ -20,11 +20,11 @@ const SLOW_HOP_US: u64 = 200_000;
 impl Trio {
     /// From now on, a replica that misses a batch has to skip it.
     pub(super) fn keep_no_backlogs(&mut self) {
-        let budget = Budget {
-            batch_backlog: 0,
-            ..Budget::default()
-        };
         for node in self.nodes.values_mut() {
+            let budget = Budget {
+                batch_backlog: 0,
+                ..*node.core.config.memory.budget()
+            };
             node.core.config.memory = Memory::new(budget, Arc::new(AtomicU64::new(0)));
         }
     }
@@ -95,7 +95,7 @@ fn with_missed_transfers() -> (Trio, [u64; 3]) {
 fn restart(trio: &mut Trio, node: u64) {
     trio.kill(node);
     trio.restart(node);
-    trio.learn_of(node, FeatureLevel::KNOWN);
+    trio.renew_view(node);
 }
 
 fn reconnect(trio: &mut Trio, one: u64, other: u64) {
@@ -205,7 +205,7 @@ fn another_replica_sends_what_a_restarted_sequencer_has_lost() {
 
 #[test]
 fn a_replica_that_has_missed_the_first_batch_catches_up_in_order() {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     let [first, second, third] = replicas(&mut trio);
     trio.pass_ms(200);
     trio.kill(third);
@@ -306,20 +306,6 @@ fn a_read_repair_does_not_tear_a_replica_that_has_not_heard_of_later_batches() {
         };
         (0..12).filter(|_| is_torn()).count()
     });
-}
-
-#[test]
-fn below_level_14_a_replica_skips_batches_and_says_so() {
-    let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::ORDERED_CATCH_UP.0 - 1));
-    let [first, _, third] = replicas(&mut trio);
-    ask(&mut trio, first, command("INCR warm"));
-    trio.kill(third);
-    transfer(&mut trio, first, 1..=3);
-    assert_eq!(backlog_bytes(&mut trio, first), 0);
-    trio.revive(third);
-    transfer(&mut trio, first, 4..=4);
-    trio.pass_ms(1_500);
-    assert!(!claims_consistency(&mut trio, third));
 }
 
 #[test]

@@ -22,8 +22,8 @@ fn coverage_after_a_second(trio: &mut Trio, node: u64) -> Coverage {
 }
 
 /// Three nodes: the sequencer of database 0, a subscriber, and the third.
-fn subscribed(level: FeatureLevel) -> (Trio, [u64; 3]) {
-    let mut trio = Trio::knowing(level);
+fn subscribed() -> (Trio, [u64; 3]) {
+    let mut trio = Trio::new();
     assert_eq!(ask(&mut trio, 1, command("INCR k")), "1");
     let mut nodes = [1, 2, 3];
     nodes.sort_by_key(|node| !trio.node(*node).core.layers.sequencers.leads(&key("k")));
@@ -35,7 +35,7 @@ fn subscribed(level: FeatureLevel) -> (Trio, [u64; 3]) {
 #[test]
 fn databases_stay_covered_while_a_majority_reports() {
     for stopped in [0, 2] {
-        let (mut trio, nodes) = subscribed(FeatureLevel::KNOWN);
+        let (mut trio, nodes) = subscribed();
         let subscriber = nodes[1];
         let survivor = nodes[2 - stopped];
         trio.kill(nodes[stopped]);
@@ -66,20 +66,9 @@ fn databases_stay_covered_while_a_majority_reports() {
 }
 
 #[test]
-fn there_are_no_witnesses_below_their_feature_level() {
-    let level = FeatureLevel(14);
-    let (mut trio, [_, subscriber, third]) = subscribed(level);
-    trio.kill(third);
-    assert_eq!(
-        coverage_after_a_second(&mut trio, subscriber),
-        Coverage::Nothing
-    );
-}
-
-#[test]
 fn a_write_of_a_silent_sequencer_is_a_gap_after_its_commit() {
     for is_commit_late in [false, true] {
-        let (mut trio, [sequencer, subscriber, third]) = subscribed(FeatureLevel::KNOWN);
+        let (mut trio, [sequencer, subscriber, third]) = subscribed();
         trio.lost.insert((id(sequencer), id(subscriber)));
         assert_eq!(
             coverage_after_a_second(&mut trio, subscriber),
@@ -120,7 +109,7 @@ fn every_acknowledged_write_invalidates_the_caches_whatever_fails() {
     let mut witnessed = 0;
     for seed in 0..12 {
         let mut random = SplitMix64::new(seed);
-        let (mut trio, [_, subscriber, _]) = subscribed(FeatureLevel::KNOWN);
+        let (mut trio, [_, subscriber, _]) = subscribed();
         let mut coverage = Coverage::All;
         for round in 0..12 {
             if random.coin() {

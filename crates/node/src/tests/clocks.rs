@@ -85,7 +85,7 @@ fn a_node_that_was_asked_while_it_was_alone_still_compares_its_clock() {
     trio.kill(3);
     trio.ahead_us.insert(id(3), HOUR_US);
     trio.restart(3);
-    trio.learn_of(3, mds_types::FeatureLevel::KNOWN);
+    trio.renew_view(3);
     let refused = trio.command(3, "INCR n");
     assert!(matches!(refused, Err(RequestError::Unavailable { .. })));
     assert_eq!(trio.node(3).core.core.clock.last(), Hlc(0));
@@ -121,7 +121,6 @@ fn a_node_that_cannot_tell_the_time_refuses_only_reads_that_find_an_expiry() {
     for jump_us in JUMPS_US {
         let mut trio = with_expiring_key();
         trio.put(1, "lasting", "v").unwrap();
-        (1..=3).for_each(|node| trio.learn_of(node, mds_types::FeatureLevel::KNOWN));
         for command in ["HSET hash a 1 b 2", "HEXPIRE hash 60 FIELDS 1 a"] {
             trio.command(1, command).unwrap();
         }
@@ -303,7 +302,7 @@ fn a_single_clock_takes_nobody_into_another_century() {
 
 #[test]
 fn what_most_replicas_hold_from_the_future_can_be_overwritten_within_seconds() {
-    let mut trio = Trio::new();
+    let mut trio = Trio::without_paxos();
     for number in [2, 3] {
         store_from_future(&mut trio, number, "k", HOUR_US);
     }
@@ -317,7 +316,7 @@ fn what_most_replicas_hold_from_the_future_can_be_overwritten_within_seconds() {
 
 #[test]
 fn a_write_that_finds_its_own_future_is_not_acknowledged_by_that() {
-    let mut trio = Trio::new();
+    let mut trio = Trio::without_paxos();
     // Within the bound, so that nobody is wrong by it.
     for number in 1..=3 {
         store_from_future(&mut trio, number, "k", 3 * SECOND_US);

@@ -1,13 +1,12 @@
 //! Pages that are not at hand, and clients that wait for elements.
 
 use mds_commands::Reply;
-use mds_types::FeatureLevel;
 
 use super::paxos::{replicas, update};
 use super::*;
 
 pub(super) fn knowing_all() -> Trio {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     trio.pass_ms(200);
     trio
 }

@@ -167,7 +167,7 @@ fn what_changes_is_told_once() {
 
 #[test]
 fn an_update_counts_as_a_request_that_keeps_a_stopping_node_serving() {
-    let mut trio = Trio::knowing(mds_types::FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     super::sequencer::ask(&mut trio, 1, super::sequencer::command("INCR k"));
     assert_eq!(trio.node(1).core.answered(), 1);
 }

@@ -34,8 +34,8 @@ fn records(count: u64, epoch: u64, wall_us: u64) -> Vec<Record> {
     (0..count).map(record).collect()
 }
 
-fn filled(count: u64, level: FeatureLevel, copies: CopyConfig) -> Trio {
-    let mut trio = Trio::with_small_files(level);
+fn filled(count: u64, copies: CopyConfig) -> Trio {
+    let mut trio = Trio::with_small_files();
     let records = records(count, 1, trio.now.wall_us);
     trio.pass_ms(200);
     for node in 1..=3 {
@@ -46,8 +46,8 @@ fn filled(count: u64, level: FeatureLevel, copies: CopyConfig) -> Trio {
 }
 
 /// Node 3 has lost its settled records, and refills them once epoch 5 begins.
-fn wiped(count: u64, level: FeatureLevel, copies: CopyConfig) -> Trio {
-    let mut trio = filled(count, level, copies);
+fn wiped(count: u64, copies: CopyConfig) -> Trio {
+    let mut trio = filled(count, copies);
     trio.enter(3);
     trio.pass_ms(1_000);
     trio.wipe(3);
@@ -101,7 +101,7 @@ impl Trio {
 #[test]
 fn a_refill_costs_the_same_for_each_record_and_holds_a_bounded_amount() {
     assert_growth(Growth::Linear, 500, |count| {
-        let mut trio = wiped(count, FeatureLevel::BULK_COPIES, SMALL);
+        let mut trio = wiped(count, SMALL);
         let appended = |trio: &mut Trio| trio.node(3).disk.counts().appended_bytes;
         let appended_before = appended(&mut trio);
         let costs = trio.costs_of(|trio| {
@@ -123,7 +123,7 @@ fn a_refill_costs_the_same_for_each_record_and_holds_a_bounded_amount() {
 #[test]
 fn a_distant_copy_reaches_the_configured_rate_and_knows_its_end() {
     for round_trip_ms in [0, 70] {
-        let mut trio = wiped(5_000, FeatureLevel::BULK_COPIES, SMALL);
+        let mut trio = wiped(5_000, SMALL);
         trio.move_third_away(round_trip_ms);
         trio.enter(5);
         let first_ms = trio.ms_until(|trio| trio.sync_stats(3).streamed >= 2_500);
@@ -143,7 +143,7 @@ fn a_distant_copy_reaches_the_configured_rate_and_knows_its_end() {
 
 #[test]
 fn a_refill_shows_progress_while_its_second_source_sends_no_records() {
-    let mut trio = wiped(3_000, FeatureLevel(14), SMALL);
+    let mut trio = wiped(3_000, SMALL);
     trio.move_third_away(70);
     trio.enter(5);
     let copying = |trio: &mut Trio| trio.node(3).core.sync_report().copying;
@@ -156,7 +156,7 @@ fn a_refill_shows_progress_while_its_second_source_sends_no_records() {
 
 #[test]
 fn requests_pass_a_copy_on_a_thin_link() {
-    let mut trio = wiped(6_000, FeatureLevel::BULK_COPIES, CopyConfig::default());
+    let mut trio = wiped(6_000, CopyConfig::default());
     trio.move_third_away(70);
     trio.bytes_per_ms
         .extend([1, 2].map(|source| ((id(source), id(3)), 1_250)));
@@ -171,37 +171,35 @@ fn requests_pass_a_copy_on_a_thin_link() {
 
 #[test]
 fn a_refill_continues_after_failed_pages_and_misses_no_record_of_either_source() {
-    for level in [FeatureLevel(14), FeatureLevel::BULK_COPIES] {
-        let mut trio = wiped(3_000, level, SMALL);
-        let newer = records(3_000, 4, trio.now.wall_us).into_iter().step_by(50);
-        let mut expected = trio.copied_records(1);
-        for (index, record) in newer.enumerate() {
-            expected[50 * index] = record.clone();
-            trio.node(1 + index as u64 % 2)
-                .io
-                .store()
-                .merge(&[record])
-                .unwrap();
-        }
-        trio.enter(5);
-        for count in [1_000, 2_000] {
-            trio.ms_until(|trio| trio.sync_stats(3).streamed > count);
-            trio.node(1).engine.fail_next_reads(1);
-            trio.node(2).engine.fail_next_reads(1);
-        }
-        trio.ms_until(|trio| trio.is_whole(3));
-        assert!(trio.copied_records(3) == expected);
-        assert!(
-            trio.sync_stats(3).streamed < 3_900,
-            "{:?}",
-            trio.sync_stats(3)
-        );
+    let mut trio = wiped(3_000, SMALL);
+    let newer = records(3_000, 4, trio.now.wall_us).into_iter().step_by(50);
+    let mut expected = trio.copied_records(1);
+    for (index, record) in newer.enumerate() {
+        expected[50 * index] = record.clone();
+        trio.node(1 + index as u64 % 2)
+            .io
+            .store()
+            .merge(&[record])
+            .unwrap();
     }
+    trio.enter(5);
+    for count in [1_000, 2_000] {
+        trio.ms_until(|trio| trio.sync_stats(3).streamed > count);
+        trio.node(1).engine.fail_next_reads(1);
+        trio.node(2).engine.fail_next_reads(1);
+    }
+    trio.ms_until(|trio| trio.is_whole(3));
+    assert!(trio.copied_records(3) == expected);
+    assert!(
+        trio.sync_stats(3).streamed < 3_900,
+        "{:?}",
+        trio.sync_stats(3)
+    );
 }
 
 #[test]
 fn a_refill_continues_after_a_failed_ingestion_and_a_restart() {
-    let mut trio = wiped(3_000, FeatureLevel::BULK_COPIES, SMALL);
+    let mut trio = wiped(3_000, SMALL);
     trio.enter(5);
     trio.ms_until(|trio| trio.sync_stats(3).streamed > 1_000);
     trio.node(3).engine.fail_next_reads(8);
@@ -222,7 +220,7 @@ fn a_full_repair_is_paced_and_continues_after_a_restart() {
             checkpoint_pages: 1,
             ..SMALL
         };
-        let mut trio = filled(count, FeatureLevel::BULK_COPIES, copies);
+        let mut trio = filled(count, copies);
         trio.lose_index(3);
         let left = |trio: &mut Trio| trio.node(3).core.sync_report().full_repair_bytes_left;
         let bytes = count * RECORD_BYTES;

@@ -16,9 +16,9 @@ const SEGMENT_BYTES: usize = 256 * 1024;
 const BATCH_RECORDS: usize = 50;
 
 impl Trio {
-    /// As [`Trio::knowing`], with small WAL segments.
-    pub(super) fn with_small_files(level: FeatureLevel) -> Trio {
-        let mut trio = Trio::knowing(level);
+    /// As [`Trio::new`], with small WAL segments.
+    pub(super) fn with_small_files() -> Trio {
+        let mut trio = Trio::new();
         trio.reopen_all();
         trio
     }

@@ -140,7 +140,7 @@ fn a_record_that_no_majority_can_read_fails_only_its_commands_in_a_pipeline() {
 
 #[test]
 fn each_key_of_a_fetch_has_its_own_majority() {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     let nodes = replicas(&mut trio);
     // Without all replicas at its first batch, a sequencer has a gap and fetches every key.
     trio.kill(nodes[2]);
@@ -221,10 +221,8 @@ fn one_replica_against_one_is_an_error_until_the_third_answers() {
 fn a_fetch_believes_the_majority_about_a_settled_record() {
     for (lacking, expected) in [(&[0][..], "42"), (&[1], "42"), (&[1, 2], "1")] {
         let (mut trio, nodes) = sequenced();
-        // At this level a replica skips batches at once, before anti-entropy finds the damage.
-        for node in nodes {
-            trio.learn_of(node, FeatureLevel(FeatureLevel::ORDERED_CATCH_UP.0 - 1));
-        }
+
+        trio.keep_no_backlogs();
         ask(&mut trio, nodes[0], command("SET k 41"));
         // The next batch tells all replicas that this one is committed.
         ask(&mut trio, nodes[0], command("INCR warm"));
@@ -233,15 +231,16 @@ fn a_fetch_believes_the_majority_about_a_settled_record() {
         trio.kill(nodes[1]);
         ask(&mut trio, nodes[0], command("INCR missed"));
         trio.pass_ms(100);
-        for index in lacking {
-            trio.settle_without(nodes[*index], &key("k"));
-        }
+
         ask(&mut trio, nodes[0], command("INCR missed"));
         ask(&mut trio, nodes[0], command("INCR missed"));
         trio.revive(nodes[1]);
         trio.kill(nodes[0]);
         ask(&mut trio, nodes[1], command("INCR other"));
         trio.revive(nodes[0]);
+        for index in lacking {
+            trio.settle_without(nodes[*index], &key("k"));
+        }
         let fetches = |trio: &mut Trio| trio.node(nodes[1]).core.stats().sequencer_fetches;
         let before = fetches(&mut trio);
         assert_eq!(ask(&mut trio, nodes[1], command("INCR k")), expected);

@@ -13,7 +13,7 @@ const MAJORITY_MS: [(u64, u64); 3] = [(1, 80), (2, 80), (3, 180)];
 
 /// Nodes that have had the time to measure these round trips.
 fn apart(round_trips_ms: [u64; 3]) -> Trio {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     for ((one, other), ms) in [(1, 2), (2, 3), (1, 3)].into_iter().zip(round_trips_ms) {
         trio.one_way_ms.insert((id(one), id(other)), ms / 2);
         trio.one_way_ms.insert((id(other), id(one)), ms / 2);

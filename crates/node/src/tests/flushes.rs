@@ -197,11 +197,14 @@ fn an_expired_key_of_a_small_database_does_not_count() {
 
 #[test]
 fn the_keys_from_before_the_upgrade_are_counted_between_commands() {
-    let mut trio = Trio::knowing(FeatureLevel::SEQUENCER);
+    let mut trio = Trio::new();
     let [first, second, _] = replicas(&mut trio);
-    fill(&mut trio, first, 0..3_000);
-    trio.pass_ms(10);
-    (1..=3).for_each(|node| trio.learn_of(node, FeatureLevel::FLUSH_MARKS));
+    for number in 0..3_000 {
+        let body = mds_types::Body::Value("v".into());
+        trio.store_as_old_release(&[1, 2, 3], key(&format!("k{number}")), body, None);
+    }
+    ask(&mut trio, first, command("SET k0 v"));
+    trio.pass_ms(100);
     assert_eq!(ask(&mut trio, first, SIZE), "3000");
     for name in ["k0", "k999"] {
         ask(&mut trio, second, Op::Delete { key: key(name) });
@@ -214,7 +217,7 @@ fn the_keys_from_before_the_upgrade_are_counted_between_commands() {
 
 /// A database that is first used while a replica is away. That one may have older keys.
 fn first_used_without_a_replica() -> (Trio, [u64; 3]) {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     let nodes = replicas(&mut trio);
     trio.kill(nodes[2]);
     (trio, nodes)

@@ -2,7 +2,7 @@
 
 use mds_disk::{Disk, FaultyDisk};
 use mds_dynamo::anti_entropy::{BACKLOG_EPOCHS_MAX, settled_of};
-use mds_storage::store::{PartitionLedger, Settlement};
+use mds_storage::store::Settlement;
 use mds_types::{ClusterConfig, Ring, RingStage, Rings, Topology};
 
 use super::trio::{Trio, id};
@@ -28,15 +28,6 @@ impl Trio {
         }
         while store.flusher().work().unwrap() {}
         assert_eq!(runs(&node.disk), [""; 0]);
-    }
-
-    /// All nodes are upgraded, and keep their epoch.
-    fn upgrade(&mut self, level: FeatureLevel) {
-        for node in self.nodes.values_mut() {
-            let mut view = (*node.core.view).clone();
-            view.level = level;
-            node.core.on_view(Arc::new(view));
-        }
     }
 
     fn delete_key(&mut self, key: &str) {
@@ -82,7 +73,7 @@ impl Trio {
 }
 
 /// Node 3 is away and has missed a write and a deletion of epoch 1; the others have lost the rows.
-fn after_an_absence(level: FeatureLevel) -> Trio {
+fn after_an_absence() -> Trio {
     let mut trio = Trio::new();
     trio.put(1, "kept", "v").unwrap();
     trio.put(1, "deleted", "v").unwrap();
@@ -92,7 +83,6 @@ fn after_an_absence(level: FeatureLevel) -> Trio {
     trio.enter_later(5);
     trio.lose_index(1);
     trio.lose_index(2);
-    trio.upgrade(level);
     trio.pass_ms(1_000);
     trio
 }
@@ -106,7 +96,7 @@ fn assert_caught_up(trio: &mut Trio) {
 
 #[test]
 fn epochs_are_verified_and_tombstones_collected_after_the_index_was_lost() {
-    let mut trio = after_an_absence(FeatureLevel::FULL_REPAIR);
+    let mut trio = after_an_absence();
     assert!(trio.node(1).core.sync_report().blocked.keys().eq([&id(3)]));
     trio.revive_third();
     trio.pass_ms(5_000);
@@ -126,24 +116,8 @@ fn epochs_are_verified_and_tombstones_collected_after_the_index_was_lost() {
 }
 
 #[test]
-fn nothing_is_repaired_or_recorded_before_the_level_is_in_force() {
-    let mut trio = after_an_absence(FeatureLevel::SERIES_OF_SCRIPTS);
-    trio.revive_third();
-    trio.pass_ms(5_000);
-    assert_eq!(trio.settled(), [Epoch(0); 3]);
-    for node in trio.nodes.values_mut() {
-        let has_target = |(_, it): (_, &PartitionLedger)| it.repair_target > Epoch(0);
-        assert!(!node.io.ledger().partitions().any(has_target));
-    }
-    trio.upgrade(FeatureLevel::FULL_REPAIR);
-    trio.pass_ms(5_000);
-    trio.assert_verified(3);
-    assert_caught_up(&mut trio);
-}
-
-#[test]
 fn many_pages_are_compared_and_each_missing_record_is_fetched_once() {
-    let mut trio = Trio::new();
+    let mut trio = Trio::without_paxos();
     // One partition: equal pages first, then more missing records than one answer lists.
     for number in 0..4_000 {
         if number == 1_500 {
@@ -153,7 +127,6 @@ fn many_pages_are_compared_and_each_missing_record_is_fetched_once() {
     }
     trio.enter_later(3);
     trio.lose_index(1);
-    trio.upgrade(FeatureLevel::FULL_REPAIR);
     trio.revive_third();
     trio.pass_ms(5_000);
     trio.assert_verified(1);
@@ -166,7 +139,7 @@ fn many_pages_are_compared_and_each_missing_record_is_fetched_once() {
 #[test]
 fn a_restart_at_any_moment_only_delays_it() {
     for (restarted, after_ms) in [(1, 100), (3, 200), (2, 300), (3, 400), (1, 500), (3, 600)] {
-        let mut trio = after_an_absence(FeatureLevel::FULL_REPAIR);
+        let mut trio = after_an_absence();
         trio.revive_third();
         trio.pass_ms(after_ms);
         let view = trio.node(restarted).core.view.clone();
@@ -182,7 +155,7 @@ fn a_restart_at_any_moment_only_delays_it() {
 
 #[test]
 fn it_ends_although_one_link_stays_down() {
-    let mut trio = after_an_absence(FeatureLevel::FULL_REPAIR);
+    let mut trio = after_an_absence();
     trio.revive_third();
     trio.lost.extend([(id(1), id(3)), (id(3), id(1))]);
     trio.pass_ms(40_000);
@@ -206,7 +179,6 @@ fn absent_one_is_ahead() -> Trio {
     trio.enter_later(5);
     trio.lose_index(1);
     trio.lose_index(2);
-    trio.upgrade(FeatureLevel::FULL_REPAIR);
     trio
 }
 
@@ -250,12 +222,14 @@ fn deleted_values_after_an_exclusion() -> usize {
     trio.believe_equal(1);
     trio.believe_equal(2);
     trio.lose_index(3);
-    trio.upgrade(FeatureLevel::FULL_REPAIR);
     trio.pass_ms(1_000);
     assert_eq!(trio.stored("deleted"), [None, None, Some("v".to_owned())]);
     trio.revive_third();
     trio.pass_ms(8_000);
-    trio.assert_verified(1);
+    // A refill begins when the epoch of the wipe is closed.
+    trio.enter(5);
+    trio.pass_ms(8_000);
+    trio.assert_verified(3);
     trio.assert_everywhere("kept", VALUE);
     trio.stored("deleted").iter().flatten().count()
 }
@@ -320,6 +294,7 @@ fn a_ring_change_gets_ready_although_the_copy_began_ahead_of_its_last_source() {
         });
         trio.node(number).core.on_view(Arc::new(view));
     }
+    trio.enter_later(7);
     trio.pass_ms(10_000);
     for number in [1, 2] {
         let core = &trio.node(number).core;
@@ -340,7 +315,7 @@ impl Trio {
             let config = &mut rings.current.config;
             (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
             rings.version = TopologyVersion(2);
-            (view.config, view.level) = (Some(config.clone()), FeatureLevel::KNOWN);
+            view.config = Some(config.clone());
             view.rings = Arc::new(rings);
             node.core.on_view(Arc::new(view));
         }

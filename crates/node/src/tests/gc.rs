@@ -2,9 +2,9 @@
 
 use mds_commands::{Expiry, Reply};
 use mds_exec::{Maintenance, Program};
+use mds_types::Body;
 use mds_types::database::{client_key, key_in};
 use mds_types::slot::slot_of;
-use mds_types::{Body, FeatureLevel};
 
 use super::collections::knowing_all;
 use super::pages::{pages, with_small_pages};
@@ -39,6 +39,8 @@ fn run(trio: &mut Trio, node: u64, database: Option<u8>, words: &str) -> Reply {
 fn push(trio: &mut Trio, node: u64, database: Option<u8>, name: &str) {
     let elements = " an-element-of-some-length".repeat(40);
     run(trio, node, database, &format!("RPUSH {name}{elements}"));
+    // The replicas of a database merge its last batch.
+    trio.pass_ms(10);
 }
 
 fn set(trio: &mut Trio, node: u64, key: Bytes, lifetime_ms: u64) {
@@ -173,7 +175,7 @@ fn restart_all(trio: &mut Trio) {
     (1..=3).for_each(|node| trio.kill(node));
     for node in 1..=3 {
         trio.restart(node);
-        trio.learn_of(node, FeatureLevel::VOTES);
+        trio.renew_view(node);
     }
     trio.revive(1);
     trio.kill(2);
@@ -388,7 +390,6 @@ fn set_fields(trio: &mut Trio, database: Option<u8>, name: &str, count: usize, t
 fn expired_fields_go_without_being_read_and_the_key_with_the_last() {
     for database in PORTS {
         let mut trio = with_small_pages();
-        (1..=3).for_each(|node| trio.learn_of(node, FeatureLevel::KNOWN));
         // Short and long hashes, in several slots of each partition.
         for (number, count) in (0..24).zip([1, 30].into_iter().cycle()) {
             let name = format!("{{{number}}}");

@@ -25,6 +25,8 @@ fn a_key_that_one_node_alone_counts_on_has_its_votes_there_until_another_writes_
     let mut trio = voting();
     let [first, _, third] = replicas(&mut trio, "k");
     let place = |number: u64| number as usize - 1;
+    super::paxos::use_from_all_nodes(&mut trio, "k");
+    trio.command(first, "INCRBY k 0").unwrap();
     let moved = votes_held(&mut trio, third, 10);
     assert_eq!(
         (moved[place(first)], moved[place(third)]),

@@ -40,7 +40,7 @@ fn restarted_with_ttls(
     database: Option<u8>,
     ttl_ms_of: impl Fn(u64) -> Option<u64>,
 ) -> Trio {
-    let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
+    let mut trio = Trio::with_small_files();
     let [first, ..] = replicas(&mut trio);
     ask(&mut trio, first, command("INCR warm"));
     let now_ms = trio.time().wall_ms();
@@ -65,7 +65,6 @@ fn restarted_with_ttls(
         while store.flusher().work().unwrap() {}
         // With the same boot number, a command could get the kept answer of an earlier one.
         let mut view = ClusterView::clone(&view_of(id(node)));
-        view.level = FeatureLevel::KNOWN;
         view.my_boot = 2;
         for member in view.members.values_mut() {
             member.boot = 2;

@@ -32,10 +32,15 @@ fn many_large_values_are_written_and_read_at_once_while_a_small_read_passes() {
     let (mut trio, value) = (with_short_links(), "v".repeat(VALUE_BYTES));
     let keys: Vec<String> = (0..12).map(|number| format!("k{number}")).collect();
     let submit = |trio: &mut Trio, op| trio.submit(1, op, RequestOptions::default());
-    let puts = keys.iter().map(|key| submit(&mut trio, put(key, &value)));
+    // A replica sends only the values that the coordinator lacks.
+    trio.kill(1);
+    let puts = keys
+        .iter()
+        .map(|key| trio.submit(2, put(key, &value), RequestOptions::default()));
     for tag in puts.collect::<Vec<u64>>() {
         trio.wait_for(tag, "SET").unwrap();
     }
+    trio.revive(1);
     trio.kill(3);
     let gets: Vec<u64> = keys.iter().map(|key| submit(&mut trio, get(key))).collect();
     let small = submit(&mut trio, get("absent"));
@@ -68,12 +73,6 @@ fn a_replica_that_has_missed_a_large_element_serves_it_after_a_takeover() {
         panic!("no reply");
     };
     assert!(reply == Reply::Bulk(value));
-}
-
-#[test]
-fn a_large_element_is_refused_while_a_node_could_not_read_it() {
-    let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::LARGE_VALUES.0 - 1));
-    assert!(ask(&mut trio, 1, set_large_field().0).contains("limit of 16777216 bytes"));
 }
 
 #[test]

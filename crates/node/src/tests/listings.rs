@@ -64,33 +64,28 @@ fn write(trio: &mut Trio, node: u64, names: &[impl AsRef<str>], value: Option<&[
     }
 }
 
-const LEVELS: [FeatureLevel; 2] = [FeatureLevel::BATCHED_REQUESTS, FeatureLevel::KEY_LISTINGS];
-
 #[test]
 fn a_replica_that_missed_writes_neither_hides_a_key_nor_shows_a_deleted_one() {
     // Plain writes leave the third replica behind, and reads of keys do not repair it.
-    for level in LEVELS {
-        let mut trio = Trio::new();
-        trio.pass_ms(200);
-        write(
-            &mut trio,
-            1,
-            &["j", "k1", "k2", "k4", "k6", "l"],
-            Some(b"v"),
-        );
-        trio.kill(3);
-        write(&mut trio, 1, &["k1", "k4"], None);
-        write(&mut trio, 1, &["k", "k3", "k5", "k6"], Some(b"new"));
-        trio.revive(3);
-        trio.kill(1);
-        (2..=3).for_each(|node| trio.learn_of(node, level));
-        for limit in 1..7 {
-            let keys = all_keys(&mut trio, &[3, 2], "k", limit);
-            assert_eq!(keys, ["k", "k2", "k3", "k5", "k6"], "level {level}");
+    let mut trio = Trio::new();
+    let value = || mds_types::Body::Value("v".into());
+    for (nodes, names, body) in [
+        (&[1, 2, 3][..], "j k1 k2 k4 k6 l", value()),
+        (&[1, 2], "k1 k4", mds_types::Body::Tombstone),
+        (&[1, 2], "k k3 k5 k6", value()),
+    ] {
+        trio.pass_ms(100);
+        for name in names.split(' ') {
+            trio.store_as_old_release(nodes, key(name), body.clone(), None);
         }
-        let behind = trio.node(3).io.store().reader().get(&key("k1")).unwrap();
-        assert!(behind.is_some_and(|record| record.value().is_some()));
     }
+    trio.kill(1);
+    for limit in 1..7 {
+        let keys = all_keys(&mut trio, &[3, 2], "k", limit);
+        assert_eq!(keys, ["k", "k2", "k3", "k5", "k6"]);
+    }
+    let behind = trio.node(3).io.store().reader().get(&key("k1")).unwrap();
+    assert!(behind.is_some_and(|record| record.value().is_some()));
 }
 
 #[test]
@@ -109,27 +104,24 @@ fn replicas_send_neither_values_nor_tombstones() {
 
 #[test]
 fn the_key_of_a_cursor_is_found_on_any_node_and_after_it_was_deleted() {
-    for level in LEVELS {
-        let mut trio = Trio::knowing(level);
-        write(&mut trio, 1, &["a", "b", "c"], Some(b"v"));
-        let op = listing(&mut trio, "", None, first(2));
-        assert_eq!(page(&mut trio, 1, op).1, Some(key("b")));
-        write(&mut trio, 1, &["b"], None);
-        let name = CursorName {
-            partition: trio.node(1).core.partition_of(&key("")),
-            database: Some(0),
-            hash: key_hash(b"b", hash_bits(1)),
-        };
-        let recalled =
-            |trio: &mut Trio, node| page(trio, node, Op::StatusPoll(StatusPoll::Cursor(name))).1;
-        assert_eq!(recalled(&mut trio, 1), Some(key("b")));
-        let is_told = level >= FeatureLevel::KEY_LISTINGS;
-        assert_eq!(recalled(&mut trio, 2), is_told.then(|| key("b")));
-        trio.node(1).core.cursors = Default::default();
-        assert_eq!(recalled(&mut trio, 2), None);
-        for (hash, found) in [(name.hash, Some(key("b"))), (name.hash + 1, None)] {
-            let search = listing(&mut trio, "", None, Goal::Cursor(hash));
-            assert_eq!(page(&mut trio, 2, search), (Vec::new(), found));
-        }
+    let mut trio = Trio::new();
+    write(&mut trio, 1, &["a", "b", "c"], Some(b"v"));
+    let op = listing(&mut trio, "", None, first(2));
+    assert_eq!(page(&mut trio, 1, op).1, Some(key("b")));
+    write(&mut trio, 1, &["b"], None);
+    let name = CursorName {
+        partition: trio.node(1).core.partition_of(&key("")),
+        database: Some(0),
+        hash: key_hash(b"b", hash_bits(1)),
+    };
+    let recalled =
+        |trio: &mut Trio, node| page(trio, node, Op::StatusPoll(StatusPoll::Cursor(name))).1;
+    assert_eq!(recalled(&mut trio, 1), Some(key("b")));
+    assert_eq!(recalled(&mut trio, 2), Some(key("b")));
+    trio.node(1).core.cursors = Default::default();
+    assert_eq!(recalled(&mut trio, 2), None);
+    for (hash, found) in [(name.hash, Some(key("b"))), (name.hash + 1, None)] {
+        let search = listing(&mut trio, "", None, Goal::Cursor(hash));
+        assert_eq!(page(&mut trio, 2, search), (Vec::new(), found));
     }
 }

@@ -64,9 +64,18 @@ fn a_replica_without_memory_leaves_a_large_write_to_the_others_and_gets_it_later
     assert_eq!(trio.stored("k"), vec![Some(large); 3]);
 }
 
+/// `SETRANGE` allocates all of a string there.
+fn without_pages() -> Trio {
+    let mut trio = voting();
+    for node in trio.nodes.values_mut() {
+        node.core.layers.config.collections.whole_bytes_max = 1 << 20;
+    }
+    trio
+}
+
 #[test]
 fn a_short_command_with_a_large_result_is_refused_through_every_node() {
-    let mut trio = voting();
+    let mut trio = without_pages();
     trio.use_memory(&[1, 2, 3], 200, 0);
     for number in 1..=3 {
         let refused = trio.command(number, "SETRANGE k 100000 x");
@@ -77,7 +86,7 @@ fn a_short_command_with_a_large_result_is_refused_through_every_node() {
 
 #[test]
 fn a_transaction_that_uses_up_the_memory_writes_nothing() {
-    let mut trio = voting();
+    let mut trio = without_pages();
     trio.use_memory(&[1, 2, 3], 0, 20);
     let commands = ["SETRANGE k 100000 x;DEL k"; 10].join(";") + ";SET k done";
     let refused = trio.ask_for(1, transaction(&["k"], &commands));

@@ -31,6 +31,7 @@ mod loading;
 mod memory;
 mod network;
 mod notices;
+mod old_release;
 mod pages;
 pub(crate) mod paxos;
 mod planted;
@@ -63,8 +64,7 @@ use mds_dynamo::net::links::Links;
 use mds_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::slot::partition_of;
 use mds_types::{
-    Epoch, FeatureLevel, Hlc, HlcClock, NodeId, PartitionId, Rings, Topology, TopologyVersion,
-    Version,
+    Epoch, Hlc, HlcClock, NodeId, PartitionId, Rings, Topology, TopologyVersion, Version,
 };
 
 use crate::api::{
@@ -151,7 +151,7 @@ fn with_two_of_three_dead_requests_fail_at_once_with_numbers_and_nothing_is_done
 
 #[test]
 fn what_a_dead_replica_misses_is_hinted_and_delivered_on_its_return() {
-    let mut trio = Trio::new();
+    let mut trio = Trio::without_paxos();
     trio.put(1, "k", "old").unwrap();
     trio.kill(3);
     for number in 0..100 {
@@ -179,7 +179,7 @@ fn what_a_dead_replica_misses_is_hinted_and_delivered_on_its_return() {
 
 #[test]
 fn a_hint_of_a_closed_epoch_does_not_count_as_delivered() {
-    let mut trio = Trio::new();
+    let mut trio = Trio::without_paxos();
     trio.kill(3);
     trio.put(1, "k", "v").unwrap();
     trio.enter(3);
@@ -194,7 +194,7 @@ fn a_hint_of_a_closed_epoch_does_not_count_as_delivered() {
 #[test]
 fn hints_are_not_sent_to_a_replica_that_has_reported_their_epoch_as_closed() {
     const HINTS: u64 = 100;
-    let mut trio = Trio::new();
+    let mut trio = Trio::without_paxos();
     trio.kill(3);
     for number in 0..HINTS {
         trio.put(1, &format!("k{number}"), "v").unwrap();
@@ -218,7 +218,7 @@ fn hints_are_not_sent_to_a_replica_that_has_reported_their_epoch_as_closed() {
 /// serves nothing.
 #[test]
 fn a_hint_for_who_is_no_replica_any_more_is_given_up() {
-    let mut trio = Trio::new();
+    let mut trio = Trio::without_paxos();
     trio.kill(3);
     trio.put(1, "k", "v").unwrap();
     trio.pass_ms(100);

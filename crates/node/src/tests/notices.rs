@@ -101,7 +101,6 @@ fn the_end_of_a_key_is_told_once_whoever_has_died() {
 #[test]
 fn the_expiry_of_fields_is_told_once_and_on_time() {
     let mut trio = super::pages::with_small_pages();
-    (1..=3).for_each(|node| trio.learn_of(node, mds_types::FeatureLevel::KNOWN));
     trio.tell(1, "KA");
     // Garbage collection reports the first fields of a long hash, about a second later: after its
     // delay, the rest of a batch interval of 250 ms, and a quiet tick of 250 ms at most.

@@ -82,7 +82,7 @@ fn a_blind_write_over_a_paged_string_leaves_no_pages() {
         expires_at_ms: None,
     };
     for op in [put, Op::Delete { key: "log".into() }] {
-        let mut trio = cutting_early(Trio::knowing(mds_types::FeatureLevel::PAGED_STRINGS));
+        let mut trio = cutting_early(Trio::new());
         trio.pass_ms(200);
         for number in 1..=30 {
             let length = trio.command(number % 3 + 1, &format!("APPEND log {number:0300}"));

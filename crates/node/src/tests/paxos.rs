@@ -5,7 +5,7 @@ use mds_exec::{Program, Transaction};
 use mds_storage::store::{PartitionState, Prepare};
 use mds_types::random::SplitMix64;
 use mds_types::sweep;
-use mds_types::{Body, Collection, FeatureLevel, Record};
+use mds_types::{Body, Collection, Record};
 
 use super::*;
 use crate::store_io::LedgerOrder;
@@ -16,9 +16,16 @@ pub(super) const KEYS: [&str; 2] = ["{t}a", "{t}b"];
 /// A vote takes fewer messages in a row than this.
 pub(crate) const STEPS_MAX: usize = 12;
 
-/// Three nodes that all know votes.
+/// Makes a counter of 0 that all nodes know to be shared, so that none proposes for it unasked.
+pub(super) fn use_from_all_nodes(trio: &mut Trio, key: &str) {
+    for node in [1, 2, 3, 1, 2, 3] {
+        trio.command(node, &format!("INCRBY {key} 0")).unwrap();
+    }
+}
+
+/// Three nodes that have had their first ticks.
 pub(crate) fn voting() -> Trio {
-    let mut trio = Trio::knowing(FeatureLevel::VOTES);
+    let mut trio = Trio::new();
     trio.pass_ms(200);
     trio
 }
@@ -132,6 +139,10 @@ fn commands_through_any_node_see_what_those_before_have_left() {
 #[test]
 fn all_that_wait_share_a_vote() {
     let mut trio = voting();
+    use_from_all_nodes(&mut trio, "k");
+    let votes =
+        |trio: &mut Trio| -> u64 { (1..=3).map(|node| trio.node(node).core.stats().votes).sum() };
+    let before = votes(&mut trio);
     let tags: Vec<u64> = (0..30)
         .map(|number| trio.submit(number % 3 + 1, update("INCR k"), RequestOptions::default()))
         .collect();
@@ -147,7 +158,7 @@ fn all_that_wait_share_a_vote() {
         .collect();
     counted.sort_unstable();
     assert_eq!(counted, (1..=30).collect::<Vec<i64>>());
-    let votes: u64 = (1..=3).map(|node| trio.node(node).core.stats().votes).sum();
+    let votes = votes(&mut trio) - before;
     assert!(votes <= 4, "{votes} votes");
 }
 
@@ -176,13 +187,10 @@ fn with_one_of_three_dead_it_goes_on_and_with_two_nothing_is_done() {
 }
 
 #[test]
-fn before_all_members_know_votes_there_are_none() {
-    let mut trio = Trio::new();
+fn a_node_without_paxos_refuses_what_needs_it() {
+    let mut trio = Trio::without_paxos();
     let error = trio.command(1, "INCR k").unwrap_err();
-    assert!(
-        error.to_string().contains("upgrade the older nodes"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("votes = false"), "{error}");
 }
 
 /// Counters under stopped and broken nodes: each answer is given once, they grow in real time, and
@@ -729,12 +737,15 @@ fn a_collection_is_read_as_it_was_stored() {
 fn a_copy_does_not_wait_for_a_vote_that_waits_for_it() {
     let mut undecided = 0;
     for steps in 0..STEPS_MAX {
-        let (mut trio, [_, second, third]) = cut_short(steps);
+        let (mut trio, [first, second, third]) = cut_short(steps);
         let partition = trio.node(1).core.partition_of(KEYS[0].as_bytes());
         let reader = trio.node(second).io.store().reader();
         undecided += usize::from(reader.is_tied(KEYS[0].as_bytes()));
         let orders = &mut trio.node(third).core.store.batch.orders;
         orders.push(LedgerOrder::Wipe(vec![partition]));
+        trio.exclude(first);
+        trio.pass_ms(500);
+        trio.enter(3);
         trio.pass_ms(5_000);
         let ledger = trio.node(third).io.ledger();
         let state = &ledger.partition(partition).state;

@@ -5,11 +5,11 @@ use mds_exec::Maintenance;
 use mds_mutations::{Mutation, assert_noticed};
 use mds_protocol::quorum::ReadQuorum;
 use mds_storage::store::Purpose;
-use mds_types::{Body, FeatureLevel, Hlc, Record};
+use mds_types::{Body, Hlc, Record};
 
 use super::collections::{counted_on_old_pages, fill, knowing_all};
 use super::paxos::{KEYS, STEPS_MAX, cut_short, read, replicas, transaction, update, voting};
-use super::provisional::{Mishap, is_done_once, orphaned};
+use super::provisional::orphaned;
 use super::scripts::eval;
 use super::*;
 use crate::paxos::Caller;
@@ -50,7 +50,7 @@ fn what_a_vote_has_only_read_is_read_by_all_after_it() {
             trio.node(first).is_store_slow = false;
             trio.frozen.clear();
             trio.restart(first);
-            trio.learn_of(first, FeatureLevel::VOTES);
+            trio.renew_view(first);
             trio.revive(first);
             trio.kill(second);
             trio.frozen.insert(id(second));
@@ -112,15 +112,19 @@ fn a_command_that_changes_nothing_leaves_what_it_has_seen_on_a_majority() {
 #[test]
 fn a_reader_hears_what_a_majority_has() {
     assert_noticed(Mutation::NewerCountsForRead, || {
-        let is_alone = |steps: &usize| {
+        let is_alone = |&(steps, is_swapped): &(usize, bool)| {
             let mut trio = voting();
             trio.put(1, "k", "before").unwrap();
             trio.pass_ms(50);
-            let [first, second, third] = replicas(&mut trio, "k");
+            let [first, mut second, mut third] = replicas(&mut trio, "k");
+            // The read may ask either of them.
+            if is_swapped {
+                std::mem::swap(&mut second, &mut third);
+            }
             store_alone(&mut trio, first, "k", "one", 10);
             store_alone(&mut trio, third, "k", "other", 20);
             let tag = trio.submit(first, get("k"), RequestOptions::default());
-            for _ in 0..*steps {
+            for _ in 0..steps {
                 trio.step();
             }
             trio.frozen.insert(id(second));
@@ -128,14 +132,17 @@ fn a_reader_hears_what_a_majority_has() {
             let held = trio.stored("k");
             held.iter().filter(|held| **held == told).count() < 2
         };
-        (0..STEPS_MAX).filter(is_alone).count()
+        (0..STEPS_MAX)
+            .flat_map(|steps| [(steps, false), (steps, true)])
+            .filter(is_alone)
+            .count()
     });
 }
 
 #[test]
 fn clocks_that_went_back_while_all_were_down_stamp_later_than_before() {
     assert_noticed(Mutation::ClockMarkForgotten, || {
-        let mut trio = Trio::new();
+        let mut trio = Trio::without_paxos();
         let before = trio.put(1, "k", "before").unwrap();
         for number in 1..=3 {
             trio.kill(number);
@@ -152,7 +159,7 @@ fn clocks_that_went_back_while_all_were_down_stamp_later_than_before() {
 #[test]
 fn a_clock_that_is_behind_all_others_acknowledges_nothing_that_is_lost() {
     assert_noticed(Mutation::WrongClockBelieved, || {
-        let mut trio = Trio::new();
+        let mut trio = Trio::without_paxos();
         trio.put(1, "k", "old").unwrap();
         trio.kill(3);
         trio.now.mono_ns += 60_000_000_000;
@@ -280,7 +287,7 @@ fn what_one_replica_has_of_an_undecided_vote_counts_for_all_keys_or_none() {
             trio.kill(first);
             trio.run();
             trio.restart(first);
-            trio.learn_of(first, FeatureLevel::VOTES);
+            trio.renew_view(first);
             trio.pass_ms(100);
             store_alone(&mut trio, third, KEYS[0], "9", 0);
             trio.lost.clear();
@@ -298,15 +305,6 @@ fn a_collection_is_stored_with_its_pages() {
         let mut trio = knowing_all();
         fill(&mut trio, 1, 7);
         usize::from(trio.command(2, "HINCRBY h field-9 1") != Ok(Reply::Integer(8)))
-    });
-}
-
-#[test]
-fn a_command_that_was_taken_back_is_not_done_twice() {
-    assert_noticed(Mutation::DraftNotAwaited, || {
-        (0..STEPS_MAX)
-            .filter(|steps| !is_done_once(&KEYS[..1], Mishap::IsGivenUp, *steps))
-            .count()
     });
 }
 

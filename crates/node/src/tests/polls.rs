@@ -1,7 +1,5 @@
 //! Those who only look.
 
-use mds_types::FeatureLevel;
-
 use super::*;
 use crate::api::{Described, Holding, StatusPoll};
 
@@ -78,7 +76,7 @@ fn a_replica_that_cannot_answer_is_unknown_and_holds_nobody_up() {
 
 #[test]
 fn members_describe_themselves_and_say_nothing_twice() {
-    let mut trio = Trio::knowing(FeatureLevel::SURVEYS);
+    let mut trio = Trio::new();
     let Some(Outcome::Members(said)) = ask(&mut trio, members(&[])) else {
         panic!("no answer");
     };
@@ -99,7 +97,7 @@ fn members_describe_themselves_and_say_nothing_twice() {
 
 #[test]
 fn who_does_not_answer_is_told_apart_from_who_is_away() {
-    let mut trio = Trio::knowing(FeatureLevel::SURVEYS);
+    let mut trio = Trio::new();
     trio.pass_ms(100);
     let lost_ms = trio.time().wall_ms();
     trio.kill(2);
@@ -119,30 +117,15 @@ fn who_does_not_answer_is_told_apart_from_who_is_away() {
 }
 
 #[test]
-fn nobody_is_asked_what_an_older_version_would_not_understand() {
-    let mut trio = Trio::new();
-    let Some(Outcome::Members(said)) = ask(&mut trio, members(&[])) else {
-        panic!("no answer");
-    };
-    assert_eq!(
-        said,
-        [(id(2), Described::Unasked), (id(3), Described::Unasked)]
-    );
-}
-
-#[test]
-fn reports_are_asked_for_only_when_all_members_know_them() {
+fn reports_come_from_the_members_that_are_up() {
     let question = Bytes::from_static(b": clients");
     let reports = || {
         Op::StatusPoll(StatusPoll::Reports {
             question: question.clone(),
         })
     };
-    let mut older = Trio::knowing(FeatureLevel::FULL_REPAIR);
-    let unasked = vec![(id(2), Described::Unasked), (id(3), Described::Unasked)];
-    assert_eq!(ask(&mut older, reports()), Some(Outcome::Members(unasked)));
 
-    let mut trio = Trio::knowing(FeatureLevel::ACTIVITY_REPORTS);
+    let mut trio = Trio::new();
     trio.kill(3);
     let Some(Outcome::Members(said)) = ask(&mut trio, reports()) else {
         panic!("no answer");

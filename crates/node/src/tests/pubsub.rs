@@ -209,10 +209,10 @@ fn a_script_that_only_publishes_is_not_repeated_by_the_next_sequencer() {
     }
 }
 
-/// The node has restarted, and does not know yet that the cluster numbers its messages.
+/// The node has restarted, and its start is not acknowledged yet.
 #[test]
 fn no_message_of_a_starting_node_precedes_the_gap_before_it() {
-    let mut trio = Trio::knowing(FeatureLevel::NUMBERED_MESSAGES);
+    let mut trio = Trio::new();
     let mut starting = ClusterView::clone(&view_of(id(1)));
     starting.standing = MemberState::Joining;
     trio.node(1).core.on_view(Arc::new(starting));
@@ -221,7 +221,7 @@ fn no_message_of_a_starting_node_precedes_the_gap_before_it() {
     trio.revive(2);
     publish(&mut trio, 1, "2");
     assert_eq!(trio.heard(3), ["c 1", "c 2"]);
-    trio.learn_of(1, FeatureLevel::NUMBERED_MESSAGES);
+    trio.renew_view(1);
     publish(&mut trio, 1, "3");
-    assert_eq!(trio.heard(2), ["(gap)", "c 3"]);
+    assert_eq!(trio.heard(2), ["(gap)", "c 2", "c 3"]);
 }

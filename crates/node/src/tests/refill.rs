@@ -105,7 +105,7 @@ fn counter() -> Bytes {
 }
 
 fn started() -> Trio {
-    let mut trio = Trio::knowing(FeatureLevel::SELF_REPAIR);
+    let mut trio = Trio::new();
     trio.pass_ms(200);
     trio
 }

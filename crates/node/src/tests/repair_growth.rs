@@ -48,7 +48,7 @@ fn a_missed_epoch_costs_a_few_reads_of_its_index_and_few_messages() {
     /// Pages of rows and records in flight, and the merges of run files.
     const BUFFER_BYTES: u64 = 4_500_000;
     assert_growth_with_buffers(Growth::Linear, KEYS, BUFFER_BYTES, |keys| {
-        let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
+        let mut trio = Trio::with_small_files();
         for node in [1, 2] {
             trio.load(node, (0..keys).map(|number| record(number, 1)));
         }
@@ -69,7 +69,7 @@ fn a_missed_epoch_costs_a_few_reads_of_its_index_and_few_messages() {
 #[test]
 fn a_restart_with_a_large_open_epoch_reads_its_index_a_few_times() {
     assert_growth(Growth::Linear, KEYS, |keys| {
-        let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
+        let mut trio = Trio::with_small_files();
         for node in 1..=3 {
             trio.load(node, (0..keys).map(|number| record(number, 1)));
         }
@@ -92,7 +92,7 @@ fn a_copy_of_data_of_which_a_fifth_was_just_updated_reads_it_a_few_times() {
     /// The window of pages from both sources, and the merges of run files.
     const BUFFER_BYTES: u64 = 5_500_000;
     assert_growth_with_buffers(Growth::Linear, KEYS, BUFFER_BYTES, |keys| {
-        let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
+        let mut trio = Trio::with_small_files();
         trio.pass_ms(200);
         trio.wipe(3);
         trio.pass_ms(500);
@@ -117,7 +117,7 @@ fn a_copy_of_data_of_which_a_fifth_was_just_updated_reads_it_a_few_times() {
 #[test]
 fn replicas_that_each_lack_much_fetch_little_more_than_that() {
     const KEYS: u64 = 15_000;
-    let mut trio = Trio::with_small_files(FeatureLevel::default());
+    let mut trio = Trio::with_small_files();
     let written = |is_here: fn(&u64) -> bool| (0..KEYS).filter(is_here);
     trio.load(1, written(|_| true).map(|key| record(key, 1)));
     trio.load(2, written(|key| key % 3 > 0).map(|key| record(key, 1)));

@@ -15,6 +15,13 @@ use super::*;
 use crate::api::{Op, RequestOptions};
 
 impl Trio {
+    /// Leaves expired keys to the scrub. Otherwise garbage collection comes first.
+    fn suspend_gc(&mut self) {
+        for node in self.nodes.values_mut() {
+            node.core.layers.config.gc.delay_ms = 1_000_000_000;
+        }
+    }
+
     fn scrub_every_ms(&mut self, ms: u64) {
         for node in self.nodes.values_mut() {
             node.core.config.scrub_interval_ms = ms;
@@ -99,7 +106,7 @@ const SHARED_INTERVAL_MS: u64 = 32_000;
 
 /// Settled keys in one partition, after the first pass of all nodes.
 fn scrubbed_once(keys: u64) -> Trio {
-    let mut trio = Trio::with_small_files(FeatureLevel::default());
+    let mut trio = Trio::with_small_files();
     let version = Version {
         hlc: Hlc::from_physical_us(trio.now.wall_us),
         node: id(1),
@@ -327,6 +334,7 @@ fn without_a_majority_nothing_is_decided() {
 #[test]
 fn expired_values_are_collected_when_they_have_expired_on_all_clocks() {
     let mut trio = filled(20);
+    trio.suspend_gc();
     let expires_at_ms = trio.time().wall_ms() + 1_000;
     let mut op = put("brief", "v");
     if let Op::Put {
@@ -358,6 +366,7 @@ fn expired_values_are_collected_when_they_have_expired_on_all_clocks() {
 #[test]
 fn a_pass_that_began_while_all_clocks_were_ahead_takes_nothing_that_is_alive_again() {
     let mut trio = filled(20);
+    trio.suspend_gc();
     let expires_at_ms = Some(trio.time().wall_ms() + 60_000);
     let names: Vec<String> = (0..40).map(|number| format!("brief-{number}")).collect();
     for name in &names {
@@ -433,18 +442,18 @@ fn records_still_lost_at_a_distance() -> usize {
 fn upgraded_with_uncollected(key: &Bytes) -> (Trio, [u64; 3]) {
     let name = std::str::from_utf8(key).unwrap();
     let mut trio = super::paxos::voting();
+    trio.suspend_gc();
     for node in trio.nodes.values_mut() {
-        // Garbage collection does not come first.
         node.core.layers.config.gc.index_bytes_max = 0;
     }
     let [collector, second, third] = super::paxos::replicas(&mut trio, name);
-    let write = Op::Put {
-        key: key.clone(),
-        value: "v".into(),
-        expires_at_ms: Some(trio.time().wall_ms() + 100),
-    };
-    let tag = trio.submit(collector, write, RequestOptions::default());
-    trio.wait_for(tag, "SET").unwrap();
+    let expires_at_ms = trio.time().wall_ms() + 100;
+    trio.store_as_old_release(
+        &[1, 2, 3],
+        key.clone(),
+        Body::Value("v".into()),
+        Some(expires_at_ms),
+    );
     trio.pass_ms(10_000);
     trio.enter(3);
     trio.pass_ms(1_000);
@@ -453,9 +462,6 @@ fn upgraded_with_uncollected(key: &Bytes) -> (Trio, [u64; 3]) {
 
     for node in 1..=3 {
         let core = &mut trio.node(node).core;
-        let mut view = (*core.view).clone();
-        view.level = mds_types::FeatureLevel::KNOWN;
-        core.on_view(Arc::new(view));
         core.layers.config.gc = crate::GcConfig {
             scan_interval_ms: 1_000,
             ..Default::default()

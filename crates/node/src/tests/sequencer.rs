@@ -79,16 +79,9 @@ pub(super) fn replicas(trio: &mut Trio) -> [u64; 3] {
     [0, 1, 2].map(|index| replicas.nodes()[index].0)
 }
 
-/// A cluster whose databases are still written by plain writes and Paxos rounds.
-pub(super) fn before_sequencer() -> Trio {
-    let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::SEQUENCER.0 - 1));
-    trio.pass_ms(200);
-    trio
-}
-
 /// A cluster whose first replica is the sequencer, and known to all.
 pub(super) fn sequenced() -> (Trio, [u64; 3]) {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     let nodes = replicas(&mut trio);
     for node in nodes {
         ask(&mut trio, node, command("INCR warm"));
@@ -153,14 +146,15 @@ fn changes_hidden_from_watch() -> usize {
     usize::from(versions[1] == versions[3])
 }
 
-/// A transaction is under way in Paxos when its proposer dies and the feature level rises.
+/// A transaction is under way in Paxos when its proposer dies, and the cluster is upgraded.
 fn transactions_torn_by_the_switch() -> usize {
     let is_torn = |steps: &usize| {
-        let mut trio = before_sequencer();
+        let mut trio = super::paxos::voting();
         let [first, second, third] = replicas(&mut trio);
         let both = || transaction(&["a", "b"], "INCR a;INCR b");
-        assert_eq!(ask(&mut trio, first, both()), "1 1");
-        trio.submit(first, both(), RequestOptions::default());
+        trio.propose_as_old_release(first, both());
+        trio.pass_ms(100);
+        trio.propose_as_old_release(first, both());
         for _ in 0..*steps {
             trio.step();
         }
@@ -171,31 +165,12 @@ fn transactions_torn_by_the_switch() -> usize {
         trio.kill(first);
         trio.lost.clear();
         trio.run();
-        (1..=3).for_each(|node| trio.learn_of(node, FeatureLevel::SEQUENCER));
         let a = ask(&mut trio, second, command("GET a"));
         trio.revive(first);
         trio.kill(third);
         a != ask(&mut trio, second, command("GET b"))
     };
     (0..STEPS_MAX).filter(is_torn).count()
-}
-
-/// A plain write could leave a hint, which would later change a replica outside of any batch.
-#[test]
-fn a_write_that_is_routed_to_an_upgraded_node_goes_through_the_sequencer() {
-    let mut trio = before_sequencer();
-    let [first, second, third] = replicas(&mut trio);
-    trio.kill(third);
-    trio.pass_ms(1_000);
-    trio.learn_of(first, FeatureLevel::SEQUENCER);
-    let write = Op::Put {
-        key: key("k"),
-        value: "v".into(),
-        expires_at_ms: None,
-    };
-    let tag = trio.submit(second, write, RequestOptions::default());
-    wait(&mut trio, tag).unwrap();
-    assert_eq!(trio.node(first).core.stats().sequenced_databases, 1);
 }
 
 /// Node 3 replaces a member of a ring of two while the database is idle.
@@ -241,7 +216,7 @@ fn commands_mistaken_for_those_before_a_restart() -> usize {
     trio.kill(third);
     trio.restart(third);
     let mut view = ClusterView::clone(&view_of(id(third)));
-    (view.level, view.my_boot) = (FeatureLevel::KNOWN, 2);
+    view.my_boot = 2;
     view.members.get_mut(&id(third)).unwrap().boot = 2;
     trio.node(third).core.on_view(Arc::new(view));
     trio.revive(third);
@@ -257,7 +232,7 @@ fn the_epoch_of_a_batch_never_falls() {
 
 #[test]
 fn the_first_batch_of_an_empty_database_does_not_move_the_clocks_ahead() {
-    let mut trio = Trio::knowing(FeatureLevel::KNOWN);
+    let mut trio = Trio::new();
     trio.pass_ms(200);
     let (now_us, [first, second, _]) = (trio.time().wall_us, replicas(&mut trio));
     let hlc = mds_types::Hlc::from_physical_us(now_us + 4_000_000);

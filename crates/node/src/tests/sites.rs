@@ -50,7 +50,6 @@ fn view_among(me: NodeId, sites: &[usize], replicas: &str) -> Arc<ClusterView> {
     view.topology = Arc::new(topology);
     (rings.current.topology, rings.current.config) = (view.topology.clone(), config.clone());
     (view.rings, view.config) = (Arc::new(rings), Some(config));
-    view.level = FeatureLevel::KNOWN;
     Arc::new(view)
 }
 

@@ -502,13 +502,6 @@ fn expired_values_and_keyspaces_that_are_loading_are_left_out() {
     assert_eq!(shown(&mut trio, 2, &snapshot), ["outside=v"]);
 }
 
-#[test]
-fn a_cut_needs_its_feature_level() {
-    let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::BACKUPS.0 - 1));
-    let error = take(&mut trio, 1).unwrap_err().to_string();
-    assert!(error.contains("feature level 11"), "{error}");
-}
-
 /// Takes a snapshot of a key's partition, and reads its changes.
 fn changes(
     trio: &mut Trio,

@@ -1,7 +1,5 @@
 //! What is noted of requests, and that nothing is unless somebody asks.
 
-use mds_types::FeatureLevel;
-
 use super::*;
 use crate::api::StatusPoll;
 use crate::wire::{Status, TracedOp, TracedRequest};
@@ -20,7 +18,7 @@ fn traced(trio: &mut Trio, since: &[(u64, u64)]) -> Vec<(NodeId, Vec<TracedReque
 
 #[test]
 fn a_write_and_a_read_are_told_with_their_replicas_moments() {
-    let mut trio = Trio::knowing(FeatureLevel::SURVEYS);
+    let mut trio = Trio::new();
     trio.put(2, "before", "v").unwrap();
     let quiet = traced(&mut trio, &[]);
     assert!(
@@ -79,7 +77,7 @@ fn a_write_and_a_read_are_told_with_their_replicas_moments() {
 
 #[test]
 fn five_a_second_are_noted_as_long_as_somebody_asks() {
-    let mut trio = Trio::knowing(FeatureLevel::SURVEYS);
+    let mut trio = Trio::new();
     traced(&mut trio, &[]);
     trio.now.mono_ns = trio.now.mono_ns.next_multiple_of(1_000_000_000);
     let noted = |trio: &mut Trio| {

@@ -97,6 +97,7 @@ pub(crate) fn view_of(me: NodeId) -> Arc<ClusterView> {
         ..ClusterConfig::default()
     });
     view.epoch = Epoch(1);
+    view.level = FeatureLevel::KNOWN;
     let members = (1..=3).map(id);
     view.topology = Arc::new(Topology {
         version: TopologyVersion(1),
@@ -298,8 +299,28 @@ impl Trio {
         Trio::of(3, view_of)
     }
 
+    /// Each node coordinates the writes of its own clients, and the last write wins.
+    pub(crate) fn without_paxos() -> Trio {
+        let mut trio = Trio::new();
+        for node in trio.nodes.values_mut() {
+            node.core.config.has_paxos = false;
+        }
+        trio
+    }
+
+    /// The other nodes give up on a dead one, as in a ring change.
+    pub(crate) fn exclude(&mut self, dead: u64) {
+        for node in self.nodes.values_mut() {
+            let mut view = ClusterView::clone(&node.core.view);
+            let rings = Arc::make_mut(&mut view.rings);
+            rings.version.0 += 1;
+            rings.excluded.insert(id(dead));
+            node.core.on_view(Arc::new(view));
+        }
+    }
+
     /// Any number of nodes, with these views. [`Trio::restart`], [`Trio::revive`] and
-    /// [`Trio::learn_of`] work only for three.
+    /// [`Trio::renew_view`] work only for three.
     pub(crate) fn of(count: u64, view_of: impl Fn(NodeId) -> Arc<ClusterView>) -> Trio {
         let now = MachineTime {
             mono_ns: 1_000_000_000,
@@ -340,18 +361,9 @@ impl Trio {
         trio
     }
 
-    /// Three nodes whose cluster has these features in force.
-    pub(crate) fn knowing(level: FeatureLevel) -> Trio {
-        let mut trio = Trio::new();
-        (1..=3).for_each(|number| trio.learn_of(number, level));
-        trio
-    }
-
-    /// A node hears which features are in force.
-    pub(crate) fn learn_of(&mut self, number: u64, level: FeatureLevel) {
-        let mut view = ClusterView::clone(&view_of(id(number)));
-        view.level = level;
-        self.node(number).core.on_view(Arc::new(view));
+    /// A node gets a new view of the unchanged cluster.
+    pub(crate) fn renew_view(&mut self, number: u64) {
+        self.node(number).core.on_view(view_of(id(number)));
     }
 
     /// The time of a node whose clock is right.
@@ -419,7 +431,10 @@ impl Trio {
             .unwrap()
             .unwrap_or_default();
         node.core = Node::new(
-            CoreConfig::default(),
+            CoreConfig {
+                has_paxos: node.core.core.config.has_paxos,
+                ..CoreConfig::default()
+            },
             Default::default(),
             view_of(id(number)),
             mark,

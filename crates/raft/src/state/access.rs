@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use mds_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Response};
@@ -82,6 +83,11 @@ impl ClusterState {
         }
         users.insert(name.to_owned(), line.to_owned());
         Response::Done
+    }
+
+    /// Whether the cluster is new, and this member is on its first ring.
+    pub fn is_being_founded_by(&self, member: NodeId) -> bool {
+        self.is_newborn() && self.topology.member(member).is_some()
     }
 
     /// Whether the cluster was born a moment ago: its ring is the first one, and all of its members

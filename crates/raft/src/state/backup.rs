@@ -1,9 +1,8 @@
 //! The note of the last successful backup. It is only shown: nothing depends on it.
 
-use mds_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Response};
+use super::{ClusterState, Response, levels};
 
 pub(super) const NAME_BYTES_MAX: usize = 256;
 pub(super) const LOCATION_BYTES_MAX: usize = 1_024;
@@ -48,13 +47,13 @@ pub(super) fn check_text(what: &str, text: &str, limit: usize) -> Result<(), Str
 impl ClusterState {
     /// Backups may overlap, so the one that ends last need not be the newest.
     pub(super) fn note_backup(&mut self, backup: &LastBackup) -> Response {
-        if self.level < FeatureLevel::BACKUPS {
+        if self.level < levels::BACKUPS {
             return Response::Refused("some members do not support backups yet".to_owned());
         }
         if let Err(why) = backup.check() {
             return Response::Refused(why);
         }
-        let knows_wrong_clocks = self.level >= FeatureLevel::LINEAGES;
+        let knows_wrong_clocks = self.level >= levels::LINEAGES;
         let is_older = |last: &LastBackup| {
             let ahead_ms = last.at_ms.saturating_sub(backup.at_ms);
             ahead_ms == 0 || knows_wrong_clocks && ahead_ms > OVERLAP_MS_MAX
@@ -84,7 +83,7 @@ mod tests {
     #[test]
     fn a_backup_under_a_wrong_clock_hides_no_later_one() {
         let mut state = ClusterState {
-            level: FeatureLevel::LINEAGES,
+            level: levels::LINEAGES,
             ..ClusterState::default()
         };
         for at_ms in [30 * OVERLAP_MS_MAX, 7, 6] {
@@ -97,7 +96,7 @@ mod tests {
     fn the_newest_backup_stays_noted_also_in_a_snapshot() {
         let mut state = ClusterState::default();
         assert_ne!(state.note_backup(&backup(1)), Response::Done);
-        state.level = FeatureLevel::BACKUPS;
+        state.level = levels::BACKUPS;
         let before = state.encode().unwrap();
         for at_ms in [5, 7, 6] {
             assert_eq!(state.note_backup(&backup(at_ms)), Response::Done);

@@ -168,7 +168,7 @@ pub enum Command {
         /// The level.
         to: FeatureLevel,
     },
-    /// Replaces, makes or removes a user. Only once [`FeatureLevel::USERS`] is in force.
+    /// Replaces, makes or removes a user.
     SetUser {
         /// Its name.
         name: String,
@@ -177,23 +177,23 @@ pub enum Command {
         /// The line that describes it from now on; none: it is removed.
         becomes: Option<String>,
     },
-    /// Gives a database a bound, or takes it away. Only once [`FeatureLevel::BOUNDS`] is in force.
+    /// Gives a database a bound, or takes it away.
     SetBound {
         /// Its number.
         database: u8,
         /// What it may hold; none: all that is written.
         bytes_max: Option<u64>,
     },
-    /// Begins, changes or ends the load. Only once [`FeatureLevel::LOADING`] is in force.
+    /// Begins, changes or ends the load.
     SetLoad {
         /// Its present state.
         was: Option<Load>,
         /// Its state from now on; none: it ends.
         becomes: Option<Load>,
     },
-    /// Notes a successful backup. Only once [`FeatureLevel::BACKUPS`] is in force.
+    /// Notes a successful backup.
     NoteBackup(LastBackup),
-    /// A member reports on its store. Only once [`FeatureLevel::SELF_REPAIR`] is in force.
+    /// A member reports on its store.
     ReportStore {
         /// The member.
         member: NodeId,
@@ -209,17 +209,15 @@ pub enum Command {
         /// The time, in milliseconds since 1970.
         at_ms: u64,
     },
-    /// Notes the report of a continuous backup. Only once [`FeatureLevel::FOLLOWERS`] is in force.
+    /// Notes the report of a continuous backup.
     NoteFollower(Follower),
     /// Forgets the continuous backup with this location.
     ForgetFollower(String),
-    /// Begins a load that closes only the keys with these prefixes. Only once
-    /// [`FeatureLevel::LOAD_PREFIXES`] is in force.
+    /// Begins a load that closes only the keys with these prefixes.
     BeginPrefixLoad(Load, Vec<Vec<u8>>),
-    /// Changes settings. Only once [`FeatureLevel::CLUSTER_SETTINGS`] is in force.
+    /// Changes settings.
     MergeSettings(super::Settings),
-    /// Sets the size limit of a database together with its policy. Only once
-    /// [`FeatureLevel::VOLATILE_EVICTION`] is in force.
+    /// Sets the size limit of a database together with its policy.
     SetEviction {
         /// Its number.
         database: u8,
@@ -228,8 +226,7 @@ pub enum Command {
         /// The keys that it evicts.
         policy: mds_types::EvictionPolicy,
     },
-    /// A member has found its whole store intact, and withdraws its report of damage. Only once
-    /// [`FeatureLevel::COMPRESSED_VALUES`] is in force.
+    /// A member has found its whole store intact, and withdraws its report of damage.
     WithdrawDamage {
         /// The member.
         member: NodeId,

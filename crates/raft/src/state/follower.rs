@@ -5,11 +5,10 @@
 
 use std::ops::Range;
 
-use mds_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{LOCATION_BYTES_MAX, NAME_BYTES_MAX, check_text};
-use super::{ClusterState, Response};
+use super::{ClusterState, Response, levels};
 
 /// The locations that a cluster remembers.
 const FOLLOWERS_MAX: usize = 8;
@@ -100,7 +99,7 @@ impl Follower {
 
 impl ClusterState {
     pub(super) fn note_follower(&mut self, report: &Follower) -> Response {
-        if self.level < FeatureLevel::FOLLOWERS {
+        if self.level < levels::FOLLOWERS {
             return Response::Refused("some members do not support continuous backups".to_owned());
         }
         if let Err(why) = report.check() {
@@ -138,7 +137,7 @@ mod tests {
 
     fn state() -> ClusterState {
         ClusterState {
-            level: FeatureLevel::FOLLOWERS,
+            level: levels::FOLLOWERS,
             ..ClusterState::default()
         }
     }

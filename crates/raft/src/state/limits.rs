@@ -3,9 +3,9 @@
 //! **Invariant**: a database that evicts only keys with a TTL evicts others only after a command
 //! that names [`EvictionPolicy::AllKeys`], or after its limit was removed.
 
-use mds_types::{EvictionPolicy, FeatureLevel};
+use mds_types::EvictionPolicy;
 
-use super::{ClusterState, Response};
+use super::{ClusterState, Response, levels};
 
 impl ClusterState {
     /// Changes the size of a limit and keeps its policy, or removes both.
@@ -25,7 +25,7 @@ impl ClusterState {
         bytes_max: u64,
         policy: EvictionPolicy,
     ) -> Response {
-        if self.level < FeatureLevel::VOLATILE_EVICTION {
+        if self.level < levels::VOLATILE_EVICTION {
             return Response::Refused("some members do not support eviction policies yet".into());
         }
         match policy {
@@ -45,7 +45,7 @@ mod tests {
         let mut state = ClusterState::default();
         let refusal = state.set_eviction(3, 10, EvictionPolicy::Volatile);
         assert!(matches!(refusal, Response::Refused(_)) && state.bounds.is_empty());
-        state.level = FeatureLevel::VOLATILE_EVICTION;
+        state.level = levels::VOLATILE_EVICTION;
         for database in 3..6 {
             state.set_eviction(database, 10, EvictionPolicy::Volatile);
         }

@@ -7,11 +7,10 @@
 //!    end a load at the same time, one is refused. Nothing ends it by itself.
 //! 3. Its prefixes are chosen when it begins, and never change.
 
-use mds_types::FeatureLevel;
 use mds_types::database::HANDOVER_NOTE_PREFIX;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Response};
+use super::{ClusterState, Response, levels};
 
 /// The longest note of a load.
 pub const LOAD_NOTE_BYTES_MAX: usize = 32 * 1024;
@@ -55,7 +54,7 @@ impl ClusterState {
         if self.load.as_ref() == becomes {
             return Response::Done;
         }
-        if self.level < FeatureLevel::LOADING {
+        if self.level < levels::LOADING {
             return Response::Refused("some members do not support imports yet".to_owned());
         }
         if self.load.as_ref() != was {
@@ -105,7 +104,7 @@ mod tests {
         let (one, other) = (load(1), load(2));
         let mut state = ClusterState::default();
         assert_ne!(state.set_load(None, Some(&one)), Response::Done);
-        state.level = FeatureLevel::LOADING;
+        state.level = levels::LOADING;
         for _ in 0..2 {
             assert_eq!(state.set_load(None, Some(&one)), Response::Done);
         }
@@ -121,7 +120,7 @@ mod tests {
     #[test]
     fn prefixes_last_as_long_as_their_load() {
         let mut state = ClusterState {
-            level: FeatureLevel::LOAD_PREFIXES,
+            level: mds_types::FeatureLevel::KNOWN,
             ..ClusterState::default()
         };
         state.begin_prefix_load(&load(1), &[b"a".to_vec()]);

@@ -24,6 +24,7 @@ mod change;
 mod command;
 mod encoding;
 mod follower;
+pub mod levels;
 mod limits;
 mod load;
 mod member;
@@ -168,7 +169,7 @@ impl ClusterState {
             } => self.exclude(*request, *node, *forced),
             Command::RemoveMember { node } => self.remove_member(*node),
             Command::RaiseLevel { to } => {
-                let knows_users = |level| level >= FeatureLevel::USERS;
+                let knows_users = |level| level >= levels::USERS;
                 if !knows_users(self.level) && knows_users(*to) && self.is_newborn() {
                     self.access.is_guarded = true;
                 }

@@ -12,9 +12,9 @@
 use std::collections::BTreeSet;
 
 use mds_protocol::Placement;
-use mds_types::{ClusterConfig, FeatureLevel, NodeId, PartitionId, Replication, Topology};
+use mds_types::{ClusterConfig, NodeId, PartitionId, Replication, Topology};
 
-use super::{ClusterState, NewMember, RingChange};
+use super::{ClusterState, NewMember, RingChange, levels};
 
 const SET_REGION: &str = "restart with `--region NAME`, because n counts replicas by region";
 
@@ -78,7 +78,7 @@ impl ClusterState {
             return true;
         };
         let is_added = next.regions.replicas.contains_key(region) && !present.contains_key(region);
-        is_added || self.level < FeatureLevel::FIXED_REGIONS
+        is_added || self.level < levels::FIXED_REGIONS
     }
 
     /// The members of a region that hold data.

@@ -16,10 +16,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use mds_types::{FeatureLevel, NodeId, RingStage, Rings, TopologyVersion};
+use mds_types::{NodeId, RingStage, Rings, TopologyVersion};
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Response};
+use super::{ClusterState, Response, levels};
 
 /// The time between two grants to one member. A disk that is damaged more often is failing.
 pub const REPAIR_INTERVAL_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -231,7 +231,7 @@ impl ClusterState {
         boot: u64,
         report: &StoreReport,
     ) -> Response {
-        if self.level < FeatureLevel::SELF_REPAIR {
+        if self.level < levels::SELF_REPAIR {
             return Response::NotYet("some members do not support repairs yet".to_owned());
         }
         if self.members.get(&member).is_none_or(|it| it.boot != boot) {
@@ -247,7 +247,7 @@ impl ClusterState {
     /// Whether a member has a report of damage that it could withdraw now.
     pub fn can_withdraw_damage(&self, member: NodeId) -> bool {
         let mut waiting = self.repairs.in_stage(RepairStage::Reported);
-        self.level >= FeatureLevel::COMPRESSED_VALUES && waiting.any(|node| node == member)
+        self.level >= levels::WITHDRAWN_DAMAGE && waiting.any(|node| node == member)
     }
 
     pub(super) fn withdraw_damage(&mut self, member: NodeId, boot: u64) -> Response {

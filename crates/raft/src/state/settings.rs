@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Response};
+use super::{ClusterState, Response, levels};
 
 /// A value of `notify-keyspace-events`. Of two values, the greater one wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct Settings {
 
 impl ClusterState {
     pub(super) fn merge_settings(&mut self, change: &Settings) -> Response {
-        if self.level < FeatureLevel::CLUSTER_SETTINGS {
+        if self.level < levels::CLUSTER_SETTINGS {
             return Response::Refused("some members do not support cluster settings yet".into());
         }
         self.settings.events = self.settings.events.max(change.events);
@@ -50,7 +50,7 @@ mod tests {
         };
         let mut state = ClusterState::default();
         assert_ne!(state.merge_settings(&change(9, 9)), Response::Done);
-        state.level = FeatureLevel::CLUSTER_SETTINGS;
+        state.level = levels::CLUSTER_SETTINGS;
         for change in [change(5, 3), change(7, 1), change(6, 2)] {
             assert_eq!(state.merge_settings(&change), Response::Done);
         }

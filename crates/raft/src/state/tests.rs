@@ -281,9 +281,7 @@ fn a_user_is_changed_from_what_it_was() {
 /// Clients of other machines were always served by older clusters, and go on to be.
 #[test]
 fn only_a_newborn_cluster_is_guarded() {
-    let raise = Command::RaiseLevel {
-        to: FeatureLevel::USERS,
-    };
+    let raise = Command::RaiseLevel { to: levels::USERS };
     let guarded_after = |commands: &[Command]| {
         let mut state = ClusterState::default();
         state.apply(&born(1, [1, 2]));

@@ -32,14 +32,13 @@ use std::collections::BTreeSet;
 
 use mds_types::planted;
 use mds_types::{
-    ClusterConfig, Epoch, FeatureLevel, Hlc, NodeId, RequestId, RingStage, Topology,
-    TopologyVersion,
+    ClusterConfig, Epoch, Hlc, NodeId, RequestId, RingStage, Topology, TopologyVersion,
 };
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::member::MemberStage;
-use super::{ClusterState, Response, RingChange};
+use super::{ClusterState, Response, RingChange, levels};
 
 /// Requests whose outcome is remembered. A repetition of one that was forgotten is judged anew.
 pub const REQUESTS_MAX: usize = 64;
@@ -470,7 +469,7 @@ impl ClusterState {
         };
         let mut configs = self.config.iter().chain([next_config]);
         let is_lossy = configs.any(|config| excluded >= copies(config).into());
-        if is_lossy && self.level >= FeatureLevel::NAMED_REPLICAS {
+        if is_lossy && self.level >= levels::LOSSY_CHANGES {
             self.lossy_changes += 1;
         }
     }

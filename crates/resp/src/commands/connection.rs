@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use mds_commands::{Args, Reply, integer};
 use mds_node::wire::News;
-use mds_types::FeatureLevel;
 use mds_types::database::DATABASE_COUNT;
 use mds_types::{ClusterConfig, Quorum};
 
@@ -242,9 +241,6 @@ fn pause(call: &mut Call<'_>) -> Planned {
         return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
     }
     let ms = timeout_ms(call, 2)?;
-    if call.view.level < FeatureLevel::REDIS_7_4 {
-        return Err("ERR CLIENT PAUSE needs feature level 8: finish the upgrade first".into());
-    }
     if let Some(node) = call.view.other_members().find(|it| !call.core.serves(*it)) {
         let why = "is not reachable, and its clients would not be paused";
         return Err(format!("ERR CLIENT PAUSE failed: node {node} {why}").into());

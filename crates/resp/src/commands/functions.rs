@@ -29,7 +29,6 @@ pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
         arguments: (3 + count..call.len()).map(own).collect(),
         is_read: spec.has(Flags::READONLY),
         is_cluster: call.is_cluster(),
-        level: call.view.level,
         is_traced: scripts::is_traced(call),
         user: call.conn.script_user(),
     });

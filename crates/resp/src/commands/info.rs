@@ -193,9 +193,7 @@ fn memory(call: &Call<'_>) -> String {
         let _ = writeln!(text, "used_memory_dataset:{bytes}");
     }
     let maxmemory = super::config::maxmemory(call);
-    let bound = maxmemory
-        .limit(call.view.level)
-        .map_or(0, |(bytes, _)| bytes);
+    let bound = maxmemory.limit().map_or(0, |(bytes, _)| bytes);
     let policy = maxmemory.policy;
     let clients = call.shared.memory.untaken_bytes;
     let _ = write!(

@@ -10,9 +10,9 @@ use mds_commands::search::NEEDS_DATABASE;
 use mds_commands::{Args, Flags, Reply, Spec, Wait, WorkingSet};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op};
+use mds_types::ClusterConfig;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::slot_of;
-use mds_types::{ClusterConfig, FeatureLevel};
 
 use super::strings::words_of;
 use super::{Access, Action, Call, Planned, Then, reply};
@@ -90,17 +90,7 @@ pub(super) fn search(call: &Call<'_>, spec: &'static Spec) -> Planned {
 /// The keys of a Paxos round for it, if it uses keys after all, publishes, searches, or takes
 /// long.
 pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec<Bytes>> {
-    run_without_keys_at(FeatureLevel::KNOWN, now, program)
-}
-
-/// As [`run_without_keys`], for a program whose questions have to be those that other nodes ask.
-pub(crate) fn run_without_keys_at(
-    level: FeatureLevel,
-    now: Now,
-    program: &Program,
-) -> Result<Reply, Vec<Bytes>> {
     let mut db = WorkingSet::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
-    db.set_level(level);
     let said = program.run_within(&mut db, &mut { Allowance::BRIEF });
     if !db.missing().is_empty() {
         return Err(db.missing().to_vec());
@@ -148,7 +138,7 @@ pub(super) fn are_atomic(call: &Call<'_>, keys: &[Bytes]) -> bool {
         && check_one_slot(keys).is_ok()
         && chosen.read_quorum.or(chosen.write_quorum).is_none()
         && call.view.config.as_ref().is_some_and(has_majorities)
-        && call.view.level >= FeatureLevel::VOTES
+        && call.core.has_paxos()
 }
 
 /// Refuses a command that may find keys of other slots while it runs, as a Redis Cluster does.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_commands::{Args, Handler, Spec, check_flush};
+use mds_types::PartitionId;
 use mds_types::database::DATABASE_COUNT;
-use mds_types::{FeatureLevel, PartitionId};
 
 use super::cluster::listed_elsewhere;
 use super::strings::words_of;
@@ -54,15 +54,15 @@ pub(super) fn walk_slot(kind: WalkKind, partition: PartitionId) -> Planned {
     walk(kind, first, first + 1)
 }
 
-/// The connection's database, if its sequencer can count and flush it.
-fn counted_database(call: &Call<'_>) -> Option<u32> {
-    let database = call.conn.space.database().map(u32::from);
-    database.filter(|_| call.view.level >= FeatureLevel::FLUSH_MARKS)
-}
-
 /// A connection with an R of its own asks one replica, which needs no majority.
 pub(super) fn dbsize(call: &mut Call<'_>) -> Planned {
-    match counted_database(call).filter(|_| call.conn.session.consistency.read_quorum.is_none()) {
+    match call
+        .conn
+        .space
+        .database()
+        .map(u32::from)
+        .filter(|_| call.conn.session.consistency.read_quorum.is_none())
+    {
         Some(it) => walk(WalkKind::SequencedSize, it, it + 1),
         None => list_all(call, WalkKind::Size),
     }
@@ -76,7 +76,7 @@ pub(super) fn keys(call: &mut Call<'_>) -> Planned {
 pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
     acl::audit(call, spec.name);
     check_flush(&words_of(call))?;
-    if let Some(database) = counted_database(call) {
+    if let Some(database) = call.conn.space.database().map(u32::from) {
         let (first, end) = match spec.handler {
             Handler::FlushAll => (0, DATABASE_COUNT.into()),
             _ => (database, database + 1),
@@ -84,22 +84,18 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
         let deferred = call.conn.transaction.deferred.as_ref();
         let begun = deferred.and_then(|deferred| deferred.flushall);
         let flushed = deferred.and_then(|deferred| deferred.already_flushed());
-        let has_id =
-            spec.handler == Handler::FlushAll && call.view.level >= FeatureLevel::FLUSH_IDS;
+        let has_id = spec.handler == Handler::FlushAll;
         let flushall = has_id.then(|| begun.unwrap_or_else(|| call.shared.random.draw()));
         let mut walk = Walk::new(WalkKind::SequencedFlush { flushall }, first, end);
         walk.skipped.extend(flushed.map(u16::from));
         return Ok(Action::run(Job::Walk(walk)));
     }
     call.shared.trackers.is_flush_due = true;
-    if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {
-        return walk(WalkKind::DeleteDatabases, 0, call.partition_count()?.into());
-    }
-    let kind = match call.conn.space.database() {
-        Some(_) => WalkKind::Delete,
-        None => WalkKind::FlushClusterPort,
-    };
-    walk(kind, 0, call.partitions_seen()?.into())
+    walk(
+        WalkKind::FlushClusterPort,
+        0,
+        call.partitions_seen()?.into(),
+    )
 }
 
 pub(super) fn randomkey(call: &mut Call<'_>) -> Planned {

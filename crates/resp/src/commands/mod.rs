@@ -65,7 +65,7 @@ pub(super) use clients::{Which, client_line};
 pub(super) use cluster::host_and_port;
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
-pub(crate) use keyed::{check_one_slot, each_once, run_without_keys, run_without_keys_at};
+pub(crate) use keyed::{check_one_slot, each_once, run_without_keys};
 pub(crate) use replication::OffsetReply;
 pub(crate) use scripts::plan_question;
 pub(crate) use tracking::read_by_script;
@@ -122,7 +122,7 @@ impl Call<'_> {
     /// Whether its writes go to a sequencer. That copies them into its batch, so they may share the
     /// input buffer until they are answered.
     fn is_sequenced(&self) -> bool {
-        !self.is_cluster() && self.view.level >= mds_types::FeatureLevel::SEQUENCER
+        !self.is_cluster()
     }
 
     /// The TCP port at which this client's keys are served; 0 if there is none.
@@ -297,8 +297,7 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
             .or_else(|| sentinel::refusal(call, spec)),
         false => Some(wrong_number(row.name)),
     };
-    let is_known = || row.check_level(call.view.level, || strings::words_of(call));
-    if let Some(why) = refusal.or_else(|| is_known().err()) {
+    if let Some(why) = refusal {
         call.shared.stats.reject(begun);
         return Err(why);
     }

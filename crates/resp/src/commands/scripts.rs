@@ -51,8 +51,7 @@ pub(super) fn script_of(
 pub(super) fn is_traced(call: &Call<'_>) -> bool {
     let is_cached =
         (call.conn.caching.tracking.as_ref()).is_some_and(|tracking| tracking.tracks_next());
-    (is_cached || !call.shared.monitors.ids.is_empty())
-        && call.view.level >= mds_types::FeatureLevel::TRACED_SCRIPTS
+    is_cached || !call.shared.monitors.ids.is_empty()
 }
 
 /// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
@@ -61,11 +60,9 @@ pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let mut keys = script.keys_to_load();
     let is_read = script.is_read();
     let program = Program::from(script);
-    let (level, replicas) = (call.view.level, call.view.replicas_of_vote());
+    let replicas = call.view.replicas_of_vote();
     let (is_cluster, is_traced) = (call.is_cluster(), is_traced(call));
-    if let Some(queries) =
-        ScriptQueries::new(&keys, &program, is_cluster, level, replicas, is_traced)
-    {
+    if let Some(queries) = ScriptQueries::new(&keys, &program, is_cluster, replicas, is_traced) {
         return Ok(Action::run(Job::ScriptQueries(queries)));
     }
     if keys.is_empty() {

@@ -15,7 +15,7 @@ use mds_access::User;
 use mds_commands::{Args, FieldTimes, Flags, Handler, Reply, Spec};
 use mds_exec::{COMMANDS_MAX, Needs, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Outcome, RequestError};
-use mds_types::{FeatureLevel, Hlc, Version};
+use mds_types::{Hlc, Version};
 
 use self::flushes::QueuedFlush;
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
@@ -68,8 +68,8 @@ pub(crate) struct Queue {
     has_deferred_write: bool,
     bytes: usize,
     is_cluster: bool,
-    /// The [texts](Script::text_id) that are in `bytes`, if each is counted once.
-    texts: Option<BTreeSet<(usize, usize)>>,
+    /// The [texts](Script::text_id) that are in `bytes`. Each is counted once.
+    texts: BTreeSet<(usize, usize)>,
     /// One of them writes.
     writes: bool,
     /// One could not be taken: none will be carried out.
@@ -193,8 +193,8 @@ impl Queue {
             );
         }
         let mut bytes = program.bytes();
-        if let (Some(script), Some(texts)) = (program.script(), &mut self.texts)
-            && !texts.insert(script.text_id())
+        if let Some(script) = program.script()
+            && !self.texts.insert(script.text_id())
         {
             bytes -= script.text().len();
         }
@@ -248,7 +248,6 @@ pub(super) fn multi(call: &mut Call<'_>) -> Planned {
     call.conn.transaction.queue = Some(Box::new(Queue {
         user: call.conn.auth.user.clone(),
         is_cluster: call.is_cluster(),
-        texts: Transaction::shares_texts_at(call.view.level).then(BTreeSet::new),
         ..Queue::default()
     }));
     ok()
@@ -386,7 +385,7 @@ pub(super) fn break_off(conn: &mut Conn) {
         queue.is_broken = true;
         (queue.commands, queue.bytes) = (Vec::new(), 0);
         queue.scripts.clear();
-        queue.texts.iter_mut().for_each(BTreeSet::clear);
+        queue.texts.clear();
         queue.keys.clear();
     }
 }
@@ -417,13 +416,7 @@ pub(crate) fn begin_watch(conn: &mut Conn, space: Space, key: Bytes, was: Watche
 }
 
 /// What is to be done for `EXEC`.
-pub(crate) fn execute(
-    now: Now,
-    conn: &mut Conn,
-    queue: Queue,
-    replicas: u8,
-    level: FeatureLevel,
-) -> Action {
+pub(crate) fn execute(now: Now, conn: &mut Conn, queue: Queue, replicas: u8) -> Action {
     let watches = std::mem::take(&mut conn.transaction.watches);
     let said = |reply| Action::Answer(Answer::Reply(reply));
     let refuse = |why: &'static str| said(Reply::Error(why.into()));
@@ -446,9 +439,7 @@ pub(crate) fn execute(
     }
     let mut keys = queue.keys;
     keys.extend(watches.iter().map(|watch| watch.key.clone()));
-    let watched = watches
-        .into_iter()
-        .map(|watch| (watch.key, watch.was.at_level(level)));
+    let watched = watches.into_iter().map(|watch| (watch.key, watch.was));
     let mut commands = queue.commands;
     if let Some(user) = conn
         .auth
@@ -467,12 +458,10 @@ pub(crate) fn execute(
         }
     }
     let transaction = Transaction::new(commands, watched.collect());
-    let program = Program::from(transaction.at_level(level));
+    let program = Program::from(transaction);
     let mut keys: Vec<Bytes> = keys.into_iter().collect();
     let (is_cluster, is_traced) = (space == Space::Cluster, queue.is_traced);
-    if let Some(queries) =
-        ScriptQueries::new(&keys, &program, is_cluster, level, replicas, is_traced)
-    {
+    if let Some(queries) = ScriptQueries::new(&keys, &program, is_cluster, replicas, is_traced) {
         return Action::run(Job::ScriptQueries(queries));
     }
     if keys.is_empty() {

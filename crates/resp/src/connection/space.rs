@@ -13,12 +13,6 @@ use mds_types::database::{
 };
 use mds_types::slot::partition_of;
 
-/// In front of the keys of all databases.
-const DATABASES_FROM: &[u8] = b"\0{";
-
-/// Behind them.
-const DATABASES_END: &[u8] = b"\0|";
-
 /// What a connection, or a command, works on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Space {
@@ -27,8 +21,6 @@ pub(crate) enum Space {
     Cluster,
     /// A database. It has a single partition, number 0.
     Database(u8),
-    /// All databases at once, with their keys as the cluster knows them.
-    Databases,
     /// Each database by itself, as if its number were that of a partition: to be counted.
     EachDatabase,
 }
@@ -38,7 +30,7 @@ impl Space {
     pub(crate) fn database(self) -> Option<u8> {
         match self {
             Space::Database(number) => Some(number),
-            Space::Cluster | Space::Databases | Space::EachDatabase => None,
+            Space::Cluster | Space::EachDatabase => None,
         }
     }
 
@@ -47,7 +39,6 @@ impl Space {
         let number = match self {
             Space::Cluster => return op,
             Space::Database(number) => number,
-            Space::Databases => return of_databases(op),
             Space::EachDatabase => match op {
                 // There are 16 of them.
                 Op::Count { partition, .. } => partition.0 as u8,
@@ -126,10 +117,6 @@ impl Space {
         let number = match self {
             Space::Cluster | Space::EachDatabase => return Outcome::Page { records, next },
             Space::Database(number) => number,
-            Space::Databases => {
-                let next = next.filter(|next| next[..] < *DATABASES_END);
-                return Outcome::Page { records, next };
-            }
         };
         for Record { key, .. } in &mut records {
             *key = client_key(key);
@@ -146,24 +133,8 @@ impl Space {
         match self {
             Space::Cluster => database_of(key).is_none() && key != LIBRARIES,
             Space::Database(number) => database_of(key) == Some(number),
-            Space::Databases | Space::EachDatabase => database_of(key).is_some(),
+            Space::EachDatabase => database_of(key).is_some(),
         }
-    }
-}
-
-/// A page of keys that are in databases begins where these do.
-fn of_databases(op: Op) -> Op {
-    match op {
-        Op::Scan {
-            partition,
-            after: None,
-            limit,
-        } => Op::Scan {
-            partition,
-            after: Some(Bytes::from_static(DATABASES_FROM)),
-            limit,
-        },
-        op => op,
     }
 }
 

@@ -11,7 +11,6 @@ use mds_access::User;
 use mds_commands::{OUT_OF_SPACE, Reply};
 use mds_exec::{Libraries, Policy, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_types::FeatureLevel;
 use mds_types::database::LIBRARIES;
 
 use super::snapshot::Snapshot;
@@ -54,8 +53,6 @@ pub(crate) struct Call {
     pub(crate) is_read: bool,
     /// Its keys may lie in several slots.
     pub(crate) is_cluster: bool,
-    /// The cluster's feature level.
-    pub(crate) level: FeatureLevel,
     /// The front-end wants to know which commands it calls.
     pub(crate) is_traced: bool,
     /// Whose rights it needs.
@@ -284,7 +281,6 @@ impl OnLibraries {
             &keys,
             &program,
             call.is_cluster,
-            call.level,
             self.replicas,
             call.is_traced,
         );
@@ -304,7 +300,6 @@ impl OnLibraries {
         }
         if is_read {
             let mut snapshot = Box::new(Snapshot::new(keys, program));
-            snapshot.level = call.level;
             snapshot.start(self.now, wanted);
             self.step = Step::CallToRead(snapshot);
         } else {

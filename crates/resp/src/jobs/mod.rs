@@ -145,7 +145,6 @@ impl Job {
     /// What it works on now, for a client that sees these keys.
     pub(super) fn space(&self, of_client: Space) -> Space {
         match self {
-            Job::Walk(walk) if walk.is_over_databases() => Space::Databases,
             Job::Libraries(libraries) => libraries.space(of_client),
             Job::ScriptQueries(queries) => queries.space(of_client),
             Job::Census(census) => census.space,

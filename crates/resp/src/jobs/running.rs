@@ -42,7 +42,6 @@ impl RunningJob {
     /// The job of the command in this slot. `space`: the keys that its client sees.
     pub(crate) fn new(conn: Key, slot: u64, space: Space, mut job: Job, core: &dyn Submit) -> Self {
         if let Job::Snapshot(snapshot) = &mut job {
-            snapshot.level = core.view().level;
             snapshot.pages = core.pages().cloned();
             snapshot.is_in_database = space.database().is_some();
         }

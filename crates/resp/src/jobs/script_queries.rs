@@ -11,12 +11,11 @@ use bytes::Bytes;
 use mds_commands::Reply;
 use mds_exec::{Answers, Listings, NO_LISTINGS, Needs, PageRequest, Program, Question, Trace};
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_types::FeatureLevel;
 
 use super::cursors::Position;
 use super::read_ahead::{PageRead, ReadAhead};
 use super::{Job, Scan, Walk, WalkKind, failed};
-use crate::commands::{check_one_slot, run_without_keys_at};
+use crate::commands::{check_one_slot, run_without_keys};
 use crate::connection::space::Space;
 use crate::pipeline::answer::Answer;
 
@@ -48,9 +47,6 @@ pub(crate) struct ScriptQueries {
     keys: Vec<Bytes>,
     program: Program,
     is_cluster: bool,
-    /// All nodes understand answers other than listings.
-    takes_replies: bool,
-    level: FeatureLevel,
     answers: Answers,
     read_ahead: ReadAhead,
     /// The approximate memory of the pages among the answers.
@@ -76,32 +72,24 @@ impl ScriptQueries {
         keys: &[Bytes],
         program: &Program,
         is_cluster: bool,
-        level: FeatureLevel,
         replicas: u8,
         is_traced: bool,
     ) -> Option<Box<ScriptQueries>> {
-        let takes_replies = level >= FeatureLevel::REDIS_7_4;
-        // An older node does not abort a transaction for a listing.
-        let takes_listings =
-            takes_replies || level >= FeatureLevel::LISTINGS && program.script().is_some();
         let Needs {
             listings,
             replies,
             subscribers,
         } = program.needs();
-        let asks =
-            listings && takes_listings && !is_cluster || (replies || subscribers) && takes_replies;
+        let asks = listings && !is_cluster || replies || subscribers;
         (asks || is_traced).then(|| {
             Box::new(ScriptQueries {
                 keys: keys.to_vec(),
                 program: program.clone(),
                 is_cluster,
-                takes_replies,
                 answers: Answers {
-                    counts_subscribers: subscribers && takes_replies,
+                    counts_subscribers: subscribers,
                     ..Answers::default()
                 },
-                level,
                 read_ahead: ReadAhead::default(),
                 page_bytes: 0,
                 repetitions: 0,
@@ -130,7 +118,7 @@ impl ScriptQueries {
         }
         let mut keys = self.keys.clone();
         if keys.is_empty() {
-            keys = match run_without_keys_at(self.level, now, &program) {
+            keys = match run_without_keys(now, &program) {
                 Ok(reply) => return self.on_ran(now, Answer::Reply(reply), wanted),
                 Err(keys) => keys,
             };
@@ -191,11 +179,7 @@ impl ScriptQueries {
                 let walk = Walk::new(WalkKind::Keys(pattern.clone()), 0, 1);
                 self.nest(now, Subject::Pattern(pattern), Job::Walk(walk), wanted);
             }
-            (None, Some(questions)) if self.takes_replies => self.open = questions,
-            (None, Some(_)) => self.refuse(format!(
-                "ERR a command of this script needs feature level {}: finish the upgrade first",
-                FeatureLevel::REDIS_7_4
-            )),
+            (None, Some(questions)) => self.open = questions,
         }
     }
 

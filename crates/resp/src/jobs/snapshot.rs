@@ -17,7 +17,7 @@ use mds_commands::{Found, Handler, PageCache, Reply, WorkingSet, is_page};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
-use mds_types::{Body, FeatureLevel, Version, planted};
+use mds_types::{Body, Version, planted};
 
 use super::failed;
 use super::gather::GATHER_IN_FLIGHT_MAX;
@@ -70,8 +70,6 @@ pub(crate) struct Snapshot {
     /// Of what this round has read.
     pub(crate) bytes: usize,
     pub(crate) is_in_database: bool,
-    /// The cluster's feature level. Other nodes have to understand the cursors in a reply.
-    pub(crate) level: FeatureLevel,
     /// The sequencer runs the command once the reads in flight have ended.
     needs_sequencer: bool,
     /// Set if the command needs no values, only whether its keys exist.
@@ -110,7 +108,6 @@ impl Snapshot {
             running: 0,
             bytes: 0,
             is_in_database: false,
-            level: FeatureLevel::KNOWN,
             needs_sequencer: false,
             now: Now::default(),
             is_voted: false,
@@ -157,7 +154,6 @@ impl Snapshot {
     /// Begins with the record that the previous command on the same key was answered from, if any.
     pub(crate) fn follow(&mut self, previous: &Snapshot) {
         self.pages = previous.pages.clone();
-        self.level = previous.level;
         (self.next, self.is_in_database) = (0, previous.is_in_database);
         if previous.is_answered_from_read {
             self.found[0] = previous.found[0].clone();
@@ -221,7 +217,6 @@ impl Snapshot {
     pub(crate) fn evaluate(&self) -> Evaluated {
         let seed = self.now.mono_ns;
         let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
-        db.set_level(self.level);
         db.set_assembled_bytes_max(self.bytes_max());
         for (key, found) in self.keys.iter().zip(&self.found) {
             db.place(key.clone(), found.clone());

@@ -1,7 +1,7 @@
 //! `DBSIZE`, `KEYS`, `FLUSHALL` and the keys of a slot: all partitions, a few at a time.
 //!
-//! A walk sees each partition at another moment. It is no snapshot. From feature level 11 on, the
-//! sequencer of a database counts or flushes it in one step, and only `KEYS` reads its partition.
+//! A walk sees each partition at another moment. It is no snapshot. The sequencer of a database
+//! counts or flushes it in one step, and only `KEYS` reads its partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,8 +59,6 @@ pub(crate) enum WalkKind {
     Delete,
     /// Delete the marker of a flush, and then go on as `Delete`.
     FlushClusterPort,
-    /// Delete the keys of all databases that are seen.
-    DeleteDatabases,
     /// Ask the sequencers of databases for their sizes. The databases take the place of partitions.
     SequencedSize,
     /// Have the sequencers flush their databases, which take the place of partitions.
@@ -115,11 +113,6 @@ impl Walk {
         }
     }
 
-    /// Whether it sees the keys of all databases, whichever its client has selected.
-    pub(super) fn is_over_databases(&self) -> bool {
-        self.kind == WalkKind::DeleteDatabases
-    }
-
     pub(super) fn start(&mut self, wanted: &mut Vec<(u32, Op)>) {
         if self.kind == WalkKind::FlushClusterPort {
             let key = flush_marker_key();
@@ -159,11 +152,6 @@ impl Walk {
             },
             WalkKind::SequencedSize => Op::Size { database },
             &WalkKind::SequencedFlush { flushall } => Op::Flush { database, flushall },
-            WalkKind::DeleteDatabases => Op::Scan {
-                partition: lane.partition,
-                after: lane.next.take(),
-                limit: PAGE_RECORDS,
-            },
             WalkKind::Keys(pattern) => {
                 keys_op(lane.partition, Some(pattern), lane.next.take(), WHOLE_PAGE)
             }
@@ -254,7 +242,7 @@ impl Walk {
                         self.keys.swap(last, random.below(last as u64 + 1) as usize);
                     }
                 }
-                WalkKind::Delete | WalkKind::DeleteDatabases => {
+                WalkKind::Delete => {
                     self.lanes[part as usize].deletions += 1;
                     let key = Bytes::copy_from_slice(&record.key);
                     wanted.push((part, Op::Delete { key }));
@@ -305,10 +293,7 @@ impl Walk {
             }
             (
                 None,
-                WalkKind::Delete
-                | WalkKind::FlushClusterPort
-                | WalkKind::DeleteDatabases
-                | WalkKind::SequencedFlush { .. },
+                WalkKind::Delete | WalkKind::FlushClusterPort | WalkKind::SequencedFlush { .. },
             ) => Reply::Ok,
         }
     }

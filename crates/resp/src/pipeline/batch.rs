@@ -15,7 +15,6 @@ use bytes::Bytes;
 use mds_commands::{Flags, Reply};
 use mds_exec::{Program, Transaction};
 use mds_node::api::{Now, Op, Outcome, RequestError, RequestOptions, Submit};
-use mds_types::FeatureLevel;
 use mds_types::slot::slot_of;
 
 use super::action::{Action, Then};
@@ -68,7 +67,7 @@ pub(crate) struct Joinable {
 }
 
 impl Joinable {
-    pub(crate) fn of(action: &Action, level: FeatureLevel) -> Option<Joinable> {
+    pub(crate) fn of(action: &Action) -> Option<Joinable> {
         let Action::Ask {
             op: Op::Update { keys, program },
             access,
@@ -79,8 +78,7 @@ impl Joinable {
             return None;
         };
         let is_quick = program.spec().is_some_and(|row| row.has(Flags::BATCH));
-        let is_script = || level >= FeatureLevel::SERIES_OF_SCRIPTS && program.script().is_some();
-        (is_quick || is_script()).then(|| Joinable {
+        (is_quick || program.script().is_some()).then(|| Joinable {
             keys: keys.clone(),
             access: *access,
             program: program.clone(),
@@ -196,7 +194,7 @@ impl RespFront {
                     && (access == Access::Everything || next.access != Access::Everything)
                     && conn.hazards.allows_all(&next.keys, next.access)
             };
-            let Some(next) = Joinable::of(&action, core.view().level).filter(fits) else {
+            let Some(next) = Joinable::of(&action).filter(fits) else {
                 conn.input.stalled = Some(action);
                 break;
             };

@@ -13,7 +13,6 @@
 use mds_commands::Flags;
 use mds_exec::{Program, Transaction};
 use mds_node::api::{Now, Op, Outcome, PipelinedOp, Request, RequestError, RequestOptions, Submit};
-use mds_types::FeatureLevel;
 
 use super::action::{Action, Then};
 use super::hazards::Access;
@@ -83,13 +82,12 @@ pub(super) fn bytes_to_join(action: &Action) -> Option<usize> {
 }
 
 impl OpenRequest {
-    fn add(&mut self, conn: &mut Conn, op: Op, asked: Asked, level: FeatureLevel) {
+    fn add(&mut self, conn: &mut Conn, op: Op, asked: Asked) {
         if let Some(program) = addition_of(&op, &asked.then)
             && let (Some(last_op), Some(Some(last))) = (self.ops.last(), self.asked.last_mut())
             && last.key == asked.key
             && addition_of(&last_op.op, &last.then).is_some()
             && self.additions.len() + 1 < ADDITIONS_MAX
-            && level >= FeatureLevel::JOINED_WRITES
         {
             self.additions.push(program.clone());
             return last.sharing.push((asked.slot, asked.then));
@@ -160,7 +158,7 @@ impl RespFront {
             then,
             sharing: Vec::new(),
         };
-        open.add(conn, op, asked, core.view().level);
+        open.add(conn, op, asked);
         open.bytes += bytes;
         if open.bytes >= REQUEST_BYTES || open.ops.len() >= self.shared.throttle.joined_max() {
             self.submit_coalesced(now, core);

@@ -52,7 +52,7 @@ impl RespFront {
             let Some(conn) = self.conns.get_mut(key) else {
                 return;
             };
-            let database = order::sequenced(conn, core.view().level);
+            let database = order::sequenced(conn);
             let action = match database {
                 Some(database) => order::through_sequencer(conn, database, action),
                 None => action,
@@ -88,10 +88,7 @@ impl RespFront {
             if is_request_open || !may_coalesce(&action) {
                 self.submit_coalesced(now, core);
             }
-            match has_more
-                .then(|| Joinable::of(&action, core.view().level))
-                .flatten()
-            {
+            match has_more.then(|| Joinable::of(&action)).flatten() {
                 Some(first) => self.start_batch(now, key, first, core),
                 None => self.start(now, key, action, core),
             }
@@ -305,9 +302,8 @@ impl RespFront {
             }
             Action::Exec(mut queue, replicas) => {
                 queue.recheck(now, conn, &mut self.shared.refusals);
-                let level = core.view().level;
-                let mut action = commands::execute(now, conn, *queue, replicas, level);
-                if let Some(database) = order::sequenced(conn, level) {
+                let mut action = commands::execute(now, conn, *queue, replicas);
+                if let Some(database) = order::sequenced(conn) {
                     action = order::through_sequencer(conn, database, action);
                 }
                 let is_lone = conn.slots.is_empty() && matches!(action, Action::Ask { .. });

@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use mds_exec::Program;
 use mds_node::api::Op;
-use mds_types::{FeatureLevel, planted};
+use mds_types::planted;
 
 use super::action::{Action, Then};
 use super::hazards::Access;
@@ -18,9 +18,10 @@ use crate::connection::Conn;
 use crate::jobs::Job;
 
 /// The database of a connection, if a sequencer orders its commands.
-pub(crate) fn sequenced(conn: &Conn, level: FeatureLevel) -> Option<u8> {
-    let is_on = level >= FeatureLevel::SEQUENCER && !planted!(PipelineOrderedByKey);
-    conn.space.database().filter(|_| is_on)
+pub(crate) fn sequenced(conn: &Conn) -> Option<u8> {
+    conn.space
+        .database()
+        .filter(|_| !planted!(PipelineOrderedByKey))
 }
 
 /// Has the sequencer of `database` do an action, if it can and should.

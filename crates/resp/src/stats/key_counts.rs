@@ -90,7 +90,7 @@ impl Keyspaces {
     pub(crate) fn of(&mut self, space: Space) -> &mut Keyspace {
         match space {
             Space::Cluster => &mut self.cluster,
-            Space::Database(_) | Space::Databases | Space::EachDatabase => &mut self.databases,
+            Space::Database(_) | Space::EachDatabase => &mut self.databases,
         }
     }
 }

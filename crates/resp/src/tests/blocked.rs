@@ -101,7 +101,7 @@ fn a_client_that_hangs_up_behind_a_blocked_command_takes_nothing() {
     ];
     for (blocking, push, length) in cases {
         for more in ["QUIT", "SET x 1", "BLPOP other 0", "PING", "GET"] {
-            for mut client in [Client::upgraded(), Client::single()] {
+            for mut client in [Client::new(), Client::single()] {
                 match client.text("SELECT 1").starts_with('+') {
                     true => client.front.open_single(OTHER, String::new()),
                     false => client.front.open(OTHER, String::new()),
@@ -123,7 +123,7 @@ fn a_client_that_hangs_up_behind_a_blocked_command_takes_nothing() {
 #[test]
 fn a_half_closed_client_is_answered_up_to_the_first_command_that_waits() {
     for (rest, replies) in [("BLPOP q 0\r\nPING\r\n", ""), ("PING\r\nPIN", "+PONG\r\n")] {
-        for mut client in [Client::upgraded(), Client::single()] {
+        for mut client in [Client::new(), Client::single()] {
             client.send(format!("RPUSH q a\r\nBLPOP q 0\r\n{rest}").as_bytes());
             client.front.on_input_end(CONN);
             assert!(!client.front.wants_close(CONN));

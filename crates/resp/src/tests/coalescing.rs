@@ -21,7 +21,7 @@ fn a_key_has_one_request_in_flight() {
 #[test]
 fn reads_that_find_a_paged_string_keep_their_order_and_precede_later_writes() {
     let value = "0123456789".repeat(3_000);
-    for mut client in [Client::upgraded(), Client::single()] {
+    for mut client in [Client::new(), Client::single()] {
         assert_eq!(client.pipeline(&format!("append k {value}")), ":30000");
         assert!(client.core.db.records.len() > 4);
         let pipeline = "getrange k 8191 8193;type k;get k;strlen k;ttl k;hlen x;mget k x;\
@@ -36,7 +36,7 @@ fn reads_that_find_a_paged_string_keep_their_order_and_precede_later_writes() {
 
 #[test]
 fn commands_that_arrive_together_share_a_request_for_each_key() {
-    let mut client = Client::before_sequencer();
+    let mut client = Client::new();
     for (pipeline, replies, requests) in [
         (
             "set a 1;set b 2;set a 33 ex 100;set a 444",
@@ -48,11 +48,6 @@ fn commands_that_arrive_together_share_a_request_for_each_key() {
         (
             "hlen h;get b;hstrlen h g;llen x;hget h f",
             ":2 $1 2 :2 :0 $1 1",
-            3,
-        ),
-        (
-            "set a 5;select 1;set a 6;select 0;get a",
-            "+OK +OK +OK +OK $1 5",
             3,
         ),
     ] {

@@ -218,7 +218,7 @@ impl FakeCore {
             Op::Update { keys, .. } => keys.first()?,
             _ => return None,
         };
-        database_of(key).filter(|_| self.view.level >= mds_types::FeatureLevel::SEQUENCER)
+        database_of(key)
     }
 
     /// Answers a read command as a sequencer does.

@@ -3,23 +3,20 @@
 use mds_commands::Reply;
 use mds_node::api::{Outcome, RequestError};
 use mds_node::front::Frontend;
+use mds_types::Version;
 use mds_types::random::SplitMix64;
-use mds_types::{FeatureLevel, Version};
 
 use super::Client;
 
 #[test]
-fn additions_share_programs_once_all_nodes_run_them_independently() {
+fn additions_share_programs() {
     let counts = Vec::from_iter((1..=65).map(|count| format!(":{count}")));
-    for (level, requests) in [(FeatureLevel(13), 65), (FeatureLevel::JOINED_WRITES, 3)] {
-        let mut client = Client::single();
-        std::sync::Arc::make_mut(&mut client.core.view).level = level;
-        assert_eq!(
-            client.pipeline(&["rpush l x"; 65].join(";")),
-            counts.join(" ")
-        );
-        assert_eq!(client.votes(), requests);
-    }
+    let mut client = Client::single();
+    assert_eq!(
+        client.pipeline(&["rpush l x"; 65].join(";")),
+        counts.join(" ")
+    );
+    assert_eq!(client.votes(), 3);
 }
 
 #[test]

@@ -218,33 +218,29 @@ fn short_reads_move_to_workers_once_a_turn_has_taken_long() {
 fn exists_and_del_read_few_large_values_at_a_time() {
     let value = Bytes::from(vec![b'v'; 1 << 20]);
     let keys: String = (0..200).map(|it| format!(" {it}")).collect();
-    for (mut client, prefix, names) in [
-        (Client::upgraded(), Bytes::new(), &["EXISTS", "DEL"][..]),
-        (Client::before_sequencer(), key_in(0, b""), &["EXISTS"][..]),
-    ] {
-        for name in keys.split_whitespace() {
-            let record = Record {
-                key: [&prefix[..], name.as_bytes()].concat().into(),
-                version: Version::default(),
-                epoch: Epoch(5),
-                expires_at_ms: None,
-                body: mds_types::Body::Value(value.clone()),
-            };
-            client.core.db.records.insert(record.key.clone(), record);
+    let mut client = Client::new();
+    for name in keys.split_whitespace() {
+        let record = Record {
+            key: Bytes::copy_from_slice(name.as_bytes()),
+            version: Version::default(),
+            epoch: Epoch(5),
+            expires_at_ms: None,
+            body: mds_types::Body::Value(value.clone()),
+        };
+        client.core.db.records.insert(record.key.clone(), record);
+    }
+    for name in ["EXISTS", "DEL"] {
+        client.send(format!("{name}{keys}\r\n").as_bytes());
+        while client.answer_one(0) {
+            assert!(client.core.waiting.len() <= 16);
         }
-        for name in names {
-            client.send(format!("{name}{keys}\r\n").as_bytes());
-            while client.answer_one(0) {
-                assert!(client.core.waiting.len() <= 16);
-            }
-            assert_eq!(client.output(), b":200\r\n");
-        }
+        assert_eq!(client.output(), b":200\r\n");
     }
 }
 
 #[test]
 fn a_read_behind_exists_sees_the_whole_record() {
-    for mut client in [Client::before_sequencer(), Client::upgraded()] {
+    for mut client in [Client::single(), Client::new()] {
         client.text("HSET h f v");
         assert_eq!(client.text("EXISTS h h\r\nHLEN h"), ":2\r\n:1\r\n");
     }

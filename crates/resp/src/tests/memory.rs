@@ -27,9 +27,9 @@ impl Limited {
     }
 
     /// Its front-end collects the values of a read of several keys, up to 500,000 bytes.
-    fn collecting() -> Limited {
+    fn collecting(client: Client) -> Limited {
         let limit = |budget: &mut Budget| budget.collected = 500_000;
-        Limited::around(Client::before_sequencer(), limit)
+        Limited::around(client, limit)
     }
 
     fn around(mut client: Client, change: impl FnOnce(&mut Budget)) -> Limited {
@@ -94,7 +94,7 @@ fn a_transaction_that_does_not_fit_is_aborted() {
 
 #[test]
 fn many_values_are_collected_only_while_there_is_room() {
-    let mut limited = Limited::collecting();
+    let mut limited = Limited::collecting(Client::new());
     let client = limited.using(LOW_MIB);
     for key in ["a", "b", "c", "d", "e", "f"] {
         set(client, key, 100_000);
@@ -107,19 +107,20 @@ fn many_values_are_collected_only_while_there_is_room() {
 
 #[test]
 fn of_readers_that_do_not_fit_together_one_is_served() {
-    let mut limited = Limited::collecting();
+    let mut limited = Limited::collecting(Client::single());
     let client = limited.using(LOW_MIB);
     for key in ["a", "b", "c", "d"] {
         set(client, key, 100_000);
     }
-    client.send(b"MGET a b c d\r\n");
-    client.send_as_other("MGET a b c d");
+    // With an R of its own, a client reads without the sequencer.
+    client.send(b"MDS.CONSISTENCY R 2\r\nMGET a b c d\r\n");
+    client.send_as_other("MDS.CONSISTENCY R 2\r\nMGET a b c d");
     // The first one has three of its values when those of the second arrive.
     for pick in [0, 0, 0, 1, 1, 1, 1] {
         client.answer_one(pick);
     }
     client.answer_all();
-    let firsts = [CONN, OTHER].map(|conn| client.front.take_output(conn).unwrap()[0]);
+    let firsts = [CONN, OTHER].map(|conn| client.front.take_output(conn).unwrap()["+OK\r\n".len()]);
     assert_eq!(&firsts, b"*-");
 }
 

@@ -49,25 +49,10 @@ impl Client {
         Client::with_settings(ClientSettings::default())
     }
 
-    /// At the Cluster port, of a cluster that knows all features.
-    fn upgraded() -> Client {
-        let mut client = Client::new();
-        std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN;
-        client
-    }
-
-    /// At the port for a single Redis, of such a cluster.
+    /// At the port for a single Redis.
     fn single() -> Client {
-        let mut client = Client::upgraded();
+        let mut client = Client::new();
         client.front.open_single(CONN, "192.0.2.1:5555".to_owned());
-        client
-    }
-
-    /// At the single-Redis port, at the last feature level without sequencers.
-    fn before_sequencer() -> Client {
-        let mut client = Client::single();
-        std::sync::Arc::make_mut(&mut client.core.view).level =
-            mds_types::FeatureLevel(mds_types::FeatureLevel::SEQUENCER.0 - 1);
         client
     }
 

@@ -26,7 +26,7 @@ fn no_order_of_requests_shows_a_part_of_a_write() {
         "TOUCH {t}a {t}b",
     ];
     for seed in sweep::seeds(0..100) {
-        let (mut client, mut random) = (Client::upgraded(), SplitMix64::new(seed));
+        let (mut client, mut random) = (Client::new(), SplitMix64::new(seed));
         for (conn, line) in (CONN + 1..).zip(lines) {
             client.front.open(conn, String::new());
             let mut input = BytesMut::from(format!("{line}\r\n").as_bytes());
@@ -48,7 +48,7 @@ fn a_write_is_split_only_across_slots_with_own_quorums_or_beyond_the_limits_of_a
         assert_eq!(client.text(line), "+OK\r\n");
         client.core.log.len()
     };
-    let mut client = Client::upgraded();
+    let mut client = Client::new();
     assert_eq!(requests(&mut client, "MSET {t}a 1 {t}b 1"), 1);
     assert_eq!(requests(&mut client, "MSET a 1 b 1"), 2);
     let (what, bytes, limit) = ("command", 2, 1);

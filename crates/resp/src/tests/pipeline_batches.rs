@@ -1,6 +1,5 @@
 //! Scripts of a pipeline share votes, and nobody can tell.
 
-use mds_types::FeatureLevel;
 use mds_types::random::SplitMix64;
 use mds_types::sweep;
 
@@ -9,29 +8,17 @@ use super::*;
 /// It counts at a key that it does not name.
 const COUNT: &str = r#"eval "return redis.call('incr', KEYS[1] .. 'n')" 1 {a}"#;
 
-fn at_level(mut client: Client, level: FeatureLevel) -> Client {
-    std::sync::Arc::make_mut(&mut client.core.view).level = level;
-    client
-}
-
 #[test]
-fn scripts_in_a_row_share_votes_once_all_nodes_can_hold_these() {
+fn scripts_in_a_row_share_votes() {
     let counts: Vec<String> = (1..=40).map(|count| format!(":{count}")).collect();
-    for (level, votes) in [
-        (FeatureLevel::PENDING_PAGES, 40),
-        (FeatureLevel::LOADING, 3),
-    ] {
-        for client in [Client::new(), Client::single()] {
-            let mut client = at_level(client, level);
-            assert_eq!(client.pipeline(&[COUNT; 40].join(";")), counts.join(" "));
-            assert_eq!(client.votes(), votes);
-        }
-    }
+    let mut client = Client::new();
+    assert_eq!(client.pipeline(&[COUNT; 40].join(";")), counts.join(" "));
+    assert_eq!(client.votes(), 3);
 }
 
 #[test]
 fn scripts_of_other_slots_have_votes_of_their_own() {
-    let mut client = at_level(Client::new(), FeatureLevel::KNOWN);
+    let mut client = Client::new();
     let other = COUNT.replace("{a}", "{b}");
     assert_eq!(
         client.pipeline(&[COUNT, COUNT, &other].join(";")),
@@ -77,8 +64,7 @@ fn each_says_what_it_would_have_said_alone() {
         };
         let drawn = (0..20).map(|_| commands[random.below(commands.len() as u64) as usize]);
         let drawn: Vec<&str> = drawn.collect();
-        let [mut alone, mut together] =
-            [client(), client()].map(|it| at_level(it, FeatureLevel::KNOWN));
+        let [mut alone, mut together] = [client(), client()];
         let expected: Vec<String> = drawn.iter().map(|one| alone.pipeline(one)).collect();
         assert_eq!(
             together.pipeline(&drawn.join(";")),

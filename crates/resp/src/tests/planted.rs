@@ -29,7 +29,9 @@ fn transactions_scripts_and_databases_keep_apart_what_they_must() {
 #[test]
 fn no_write_comes_between_the_keys_of_a_read() {
     assert_noticed(Mutation::LooksOnce, || {
-        let mut client = Client::before_sequencer();
+        let mut client = Client::single();
+        // With an R of its own, a client reads without the sequencer.
+        client.text("mds.consistency r 2");
         client.text("mset a old b old");
         client.send(b"mget a b\r\n");
         client.answer_one(0);

@@ -1,9 +1,5 @@
 //! Scripts that ask about the server and about all keys.
 
-use std::sync::Arc;
-
-use mds_types::FeatureLevel;
-
 use super::{CONN, Client};
 use mds_node::front::Frontend;
 
@@ -106,20 +102,6 @@ fn what_cannot_be_answered_is_refused_with_the_reason() {
     let text = "local may = redis.acl_check_cmd \
         return {may('get','k'), may('get','other'), may('set','k',1)}";
     assert_eq!(eval(&mut client, text), "*3\r\n:1\r\n$-1\r\n$-1\r\n");
-}
-
-#[test]
-fn older_nodes_are_sent_nothing_new() {
-    let mut client = Client::single();
-    Arc::make_mut(&mut client.core.view).level = FeatureLevel(7);
-    let said = eval(
-        &mut client,
-        "redis.call('keys','*') return redis.call('dbsize')",
-    );
-    assert!(said.contains("needs feature level 8"), "{said}");
-    let said = client.text("MULTI\r\nINCR n\r\nXADD x ACKED * f v\r\nEXEC");
-    assert!(said.contains("XADD ACKED needs feature level 8"), "{said}");
-    assert!(said.contains("EXECABORT"), "{said}");
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn sync_is_refused_with_its_reason() {
             "{commands}: {replies}"
         );
     }
-    let (replies, is_served) = sync(Client::upgraded(), "PING");
+    let (replies, is_served) = sync(Client::new(), "PING");
     assert!(
         replies.contains("single-Redis port") && !is_served,
         "{replies}"

@@ -1,9 +1,6 @@
 //! Scripts that scan, flush, or have data among their keys.
 
-use std::sync::Arc;
-
 use mds_node::api::Op;
-use mds_types::FeatureLevel;
 
 use super::Client;
 
@@ -65,32 +62,11 @@ fn a_script_that_deletes_its_pages_can_start_at_zero_each_time() {
 }
 
 #[test]
-fn wrong_scans_are_refused_and_an_older_cluster_has_one_page() {
+fn wrong_scans_are_refused() {
     let step = "return #redis.call('scan', 0)[2]";
-    assert!(eval(&mut Client::upgraded(), step).contains("only on the single-Redis port"));
+    assert!(eval(&mut Client::new(), step).contains("only on the single-Redis port"));
     let mut client = with_keys(30);
     assert!(eval(&mut client, "return redis.call('scan', 5)").contains("invalid cursor"));
-    Arc::make_mut(&mut client.core.view).level = FeatureLevel(14);
-    assert_eq!(eval(&mut client, step), ":30");
-}
-
-#[test]
-fn the_cursors_of_collections_are_short_once_all_nodes_understand_them() {
-    let mut client = Client::single();
-    let members: String = (0..2_000)
-        .map(|number| format!(" member-{number:015}"))
-        .collect();
-    client.text(&format!("sadd s{members}"));
-    let [long, short] = [FeatureLevel(14), FeatureLevel::SCRIPT_SCANS].map(|level| {
-        Arc::make_mut(&mut client.core.view).level = level;
-        let page = client.pipeline("sscan s 0 count 500");
-        page.split(' ').nth(2).unwrap().to_owned()
-    });
-    assert!(long.len() > 14 && short.len() <= 10, "{long} {short}");
-    assert_eq!(
-        client.text(&format!("sscan s {long}")),
-        client.text(&format!("sscan s {short}"))
-    );
 }
 
 #[test]
@@ -99,7 +75,7 @@ fn after_its_flush_a_script_finds_only_its_own_keys() {
         {redis.call('dbsize'), redis.call('randomkey'), redis.call('keys', '*'), \
         redis.call('scan', 0)[2]}";
     assert_eq!(eval(&mut with_keys(30), text), "*4 :1 $1 a *1 $1 a *1 $1 a");
-    let refusal = eval(&mut Client::upgraded(), "redis.call('flushdb')");
+    let refusal = eval(&mut Client::new(), "redis.call('flushdb')");
     assert!(
         refusal.contains("only on the single-Redis port"),
         "{refusal}"

@@ -4,7 +4,7 @@
 //! Lines that begin with `!` change the world: `!later 1500` lets milliseconds pass, `!fail quorum`
 //! makes the next request fail, `!down 2` lets gossip lose a node, `!at 2 host:port` moves one,
 //! `!unborn` takes the cluster away, `!reconnect` opens a new connection, `!single` one to the
-//! single port, `!upgraded` raises the feature level. Replies are shown with each CR LF as a line
+//! single port. Replies are shown with each CR LF as a line
 //! break.
 
 use std::fmt::Write as _;
@@ -116,7 +116,6 @@ fn change_world(client: &mut Client, line: &str) {
                 info.resp_addr = address.to_owned();
             }
         }
-        "!upgraded" => Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN,
         "!unborn" => {
             let info = client.core.view.my_info.clone();
             client.core.view = Arc::new(ClusterView::unborn(NodeId(1), info, 1));

@@ -41,10 +41,9 @@ fn only_the_replies_before_a_lone_exec_wait_for_it() {
 
 #[test]
 fn changes_of_one_key_in_a_row_share_a_vote_and_each_has_its_answer() {
-    let mut client = Client::before_sequencer();
-    let said =
-        client.pipeline("hset h a x;hincrby h a 1;hincrby h b 5;select 1;hincrby h b 1;hlen h");
-    assert_eq!(said, ":1 -ERR hash value is not an integer :5 +OK :1 :1");
+    let mut client = Client::new();
+    let said = client.pipeline("hset h a x;hincrby h a 1;hincrby h b 5;hincrby g b 1;hlen g");
+    assert_eq!(said, ":1 -ERR hash value is not an integer :5 :1 :1");
     assert_eq!(client.votes(), 2);
     let counts: Vec<String> = (1..=5_000).map(|count| format!(":{count}")).collect();
     assert_eq!(
@@ -177,7 +176,6 @@ fn a_database_evicts_while_it_has_a_limit_and_a_policy() {
 
     let mut client = Client::new();
     client.front.open_single(CONN, String::new());
-    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN;
     for (setting, limit) in [
         ("maxmemory 1m", None),
         ("maxmemory-policy allkeys-lfu", Some((1_000_000, AllKeys))),
@@ -193,21 +191,6 @@ fn a_database_evicts_while_it_has_a_limit_and_a_policy() {
         assert_eq!(client.text(&format!("config set {setting}")), "+OK\r\n");
         assert_eq!(client.core.view.limit_of(0), limit, "{setting}");
     }
-}
-
-#[test]
-fn a_volatile_policy_evicts_nothing_during_an_upgrade_and_the_upgrade_does_not_turn_it_on() {
-    let mut client = Client::new();
-    client.front.open_single(CONN, String::new());
-    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel(13);
-    for policy in ["allkeys-lru", "volatile-lru"] {
-        let command = format!("config set maxmemory 1m maxmemory-policy {policy}");
-        assert_eq!(client.text(&command), "+OK\r\n");
-    }
-    assert_eq!(client.core.view.limit_of(0), None);
-    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN;
-    assert!(client.text("info memory").contains("maxmemory:0\r\n"));
-    assert_eq!(client.core.view.limit_of(0), None);
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn a_loss_of_messages_closes_the_clients_that_depend_on_them() {
 
 #[test]
 fn a_node_that_stops_serving_closes_the_subscribers_of_the_cluster_port() {
-    let mut client = Client::upgraded();
+    let mut client = Client::new();
     client.text("SUBSCRIBE news");
     client.front.on_time(client.now, &client.core);
     assert!(!client.front.must_close_now(CONN));
@@ -35,7 +35,7 @@ fn a_node_that_stops_serving_closes_the_subscribers_of_the_cluster_port() {
 
 #[test]
 fn pipelined_scripts_that_publish_do_not_run_side_by_side() {
-    let mut client = Client::upgraded();
+    let mut client = Client::new();
     let script = "\"redis.call('incr', KEYS[1]) redis.call('publish', 'news', 'x')\"";
     client.send(format!("EVAL {script} 1 a\r\nEVAL {script} 1 b\r\n").as_bytes());
     assert_eq!(client.core.waiting.len(), 1);

@@ -7,12 +7,12 @@ use super::*;
 #[test]
 fn every_subcommand_is_served_and_listed_by_help() {
     for spec in all().iter().filter(|spec| !spec.subcommands.is_empty()) {
-        let help = Client::upgraded().text(&format!("{} help", spec.name));
+        let help = Client::new().text(&format!("{} help", spec.name));
         for sub in spec.subcommands {
             assert!(help.contains(&format!("+{}", sub.own_name())), "{help}");
             let arguments = " 1".repeat(sub.arity.unsigned_abs() as usize - 2);
             let line = sub.name.replace('|', " ") + &arguments;
-            let reply = Client::upgraded().roundtrip(format!("{line}\r\n").as_bytes());
+            let reply = Client::new().roundtrip(format!("{line}\r\n").as_bytes());
             assert!(!reply.starts_with(b"-ERR unknown subcommand"), "{line}");
         }
     }

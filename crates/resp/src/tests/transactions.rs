@@ -124,24 +124,13 @@ fn functions_run_in_their_turn() {
 }
 
 #[test]
-fn a_job_is_not_in_its_queue_before_what_was_written_for_it() {
-    let mut client = Client::before_sequencer();
-    client.send(b"set job:1 a\r\nlpush jobs 1\r\nhset job:2 b c\r\nlpush jobs 2\r\n");
-    for replies in ["+OK\r\n", ":1\r\n:1\r\n:2\r\n"] {
-        assert_eq!(client.front.in_flight(), 1);
-        client.answer_one(0);
-        assert_eq!(client.output(), replies.as_bytes());
-    }
-}
-
-#[test]
 fn commands_that_are_too_much_together_are_done_in_parts() {
-    let mut client = Client::before_sequencer();
+    let mut client = Client::new();
     let refusal = RequestError::BadRequest("too long".to_owned());
     client.core.failures.push_back(refusal);
     assert_eq!(
-        client.pipeline("rpush l a;incr n;lpop l 1;get n"),
-        ":1 :1 *1 $1 a $1 1"
+        client.pipeline("rpush l a;rpush l b;lpop l 1;llen l"),
+        ":1 :2 *1 $1 a :1"
     );
 }
 
@@ -154,9 +143,9 @@ fn the_text_of_a_script_counts_once_and_a_database_takes_longer_transactions() {
     );
     let call = format!("evalsha {} 1 k", mds_exec::sha1_hex(text.as_bytes()));
     for (mut client, command, count, end) in [
-        (Client::upgraded(), &call[..], 200, "$3 200"),
+        (Client::new(), &call[..], 200, "$3 200"),
         (Client::single(), "incr k", 10_001, "$5 10001"),
-        (Client::upgraded(), "incr k", 10_001, "errors. $-1"),
+        (Client::new(), "incr k", 10_001, "errors. $-1"),
     ] {
         client.roundtrip(load.as_bytes());
         client.pipeline("multi");
@@ -212,8 +201,7 @@ fn a_transaction_can_flush_and_then_write() {
             .replace("+OK ", "");
         assert_eq!(format!("{replies} {sizes}"), expected, "{commands}");
     }
-    let mut client = Client::single();
-    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel(14);
+    let mut client = Client::new();
     assert!(
         client
             .pipeline("multi;flushdb;incr k")

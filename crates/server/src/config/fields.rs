@@ -160,7 +160,7 @@ config_fields! {
         "The storage engine. A data directory records the engine that created it.",
         "A directory cannot be opened with another engine. `memory` loses all data on restart.";
     compression: Compression = Compression::Lz4, "lz4|none",
-        "How the storage engine compresses values, from feature level 15 on. A change applies to \
+        "How the storage engine compresses values. A change applies to \
          values that are written afterwards.",
         "With `none`, text and JSON take more disk space.";
     fsync: FsyncPolicy = FsyncPolicy::Always, "always|interval:MS|os",
@@ -421,13 +421,11 @@ config_fields! {
         "The cluster's feature level does not rise above this while this node is a member. During \
          an upgrade, set it to the current level (the metric `mydatastore_feature_level`) to keep \
          a rollback possible. It never lowers the level. Empty: no limit.",
-        "While it is set, features of higher levels stay off. Below 2, a new cluster has no users \
-         and protected_mode `auto` is off. At 0, it also has no `INCR`, collections or \
-         transactions.";
+        "While it is set, features of higher levels stay off. It must be at least 15.";
     votes: bool = true, "true|false",
-        "`false` is the same as feature_level_max = 0. Level 1 enables per-key Paxos, which \
-         `INCR`, `SET NX`, collections and transactions need. Once enabled, it stays on.",
-        "With `false`, a new cluster refuses these commands and has no users.";
+        "With `false`, this node starts no Paxos round for clients of the Cluster port. It refuses \
+         `INCR`, `SET NX`, collections and transactions there, and the last write wins.",
+        "With `false`, requests through this node are not linearizable on the Cluster port.";
     backup: String = String::new(), "location",
         "Back up continuously to this directory or s3://BUCKET/PATH. In a cluster, one of the \
          nodes with this setting does so at a time. Empty: disabled.",
@@ -483,12 +481,8 @@ impl NodeConfig {
 
     /// The highest feature level that this node lets the cluster rise to.
     pub fn level_max(&self) -> FeatureLevel {
-        match self.votes {
-            true => self
-                .feature_level_max
-                .map_or(FeatureLevel::KNOWN, FeatureLevel),
-            false => FeatureLevel::FIRST,
-        }
+        self.feature_level_max
+            .map_or(FeatureLevel::KNOWN, FeatureLevel)
     }
 
     /// The interval of a continuous backup, and what it keeps.

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use mds_types::FeatureLevel;
 use mds_types::limits::MEMBER_TEXT_BYTES_MAX;
 
 use super::fields::{FIELDS, NodeConfig};
@@ -230,12 +231,13 @@ impl NodeConfig {
                     .to_owned(),
             );
         }
-        if !self.votes && self.feature_level_max.is_some_and(|max| max > 0) {
-            problems.push(
-                "feature_level_max is above 0, but votes = false means feature_level_max = 0: \
-                 unset votes"
-                    .to_owned(),
-            );
+        if self.level_max() < FeatureLevel::FLOOR {
+            problems.push(format!(
+                "feature_level_max is {}, but this release serves only from feature level {} on: \
+                 unset it, which ends the chance to roll back below 0.6.0, or run 0.6.0",
+                self.level_max(),
+                FeatureLevel::FLOOR
+            ));
         }
         if u64::from(self.raft_heartbeat_ms) * 3 > self.raft_election_timeout_ms.into() {
             problems.push(format!(
@@ -337,8 +339,8 @@ mod tests {
             config.remove_after_ms = 1;
         });
         assert!(hasty.contains("at least 10000"), "{hasty}");
-        let both = problems(|config| (config.votes, config.feature_level_max) = (false, Some(6)));
-        assert!(both.contains("unset votes"), "{both}");
+        let held = problems(|config| config.feature_level_max = Some(14));
+        assert!(held.contains("only from feature level 15"), "{held}");
         assert!(problems(|config| config.name = "x".repeat(129)).contains("at most 128"));
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use mds_cluster::state::{EventSetting, Settings};
 use mds_cluster::{AdminRequest, ClusterView, MemberState, RingRequest};
 use mds_runtime::NodeHandle;
-use mds_types::{FeatureLevel, RequestId};
+use mds_types::RequestId;
 
 use crate::config::{Effective, Origin};
 
@@ -50,7 +50,7 @@ pub(crate) fn change_by(option: EventSetting, view: &ClusterView) -> Option<Sett
         stored
     };
     let is_news = events != stored || before != Some(&option.bits);
-    (is_news && view.level >= FeatureLevel::CLUSTER_SETTINGS).then(|| Settings {
+    is_news.then(|| Settings {
         events,
         configured_events: [(view.me, option.bits)].into(),
     })
@@ -61,7 +61,7 @@ pub(super) async fn store(mut option: Option<EventSetting>, mut handle: NodeHand
     loop {
         let (view, events) = (handle.view(), handle.event_setting());
         let is_admitted = matches!(view.standing, MemberState::Waiting | MemberState::Active);
-        if is_admitted && view.level >= FeatureLevel::CLUSTER_SETTINGS {
+        if is_admitted {
             if let Some(change) = option.and_then(|option| change_by(option, &view)) {
                 if merge(&handle, change).await {
                     option = None;
@@ -116,8 +116,6 @@ mod tests {
             view.settings
                 .configured_events
                 .extend(before.map(|bits| (view.me, bits)));
-            assert_eq!(change_by(set(100, option), &view), None);
-            view.level = FeatureLevel::CLUSTER_SETTINGS;
             let change = change_by(set(100, option), &view);
             assert_eq!(change.map(|it| it.events), result, "{stored:?} {before:?}");
         }

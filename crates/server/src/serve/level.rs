@@ -27,21 +27,17 @@ pub(super) async fn tell(config: NodeConfig, mut handle: NodeHandle) {
 /// What an administrator has to know about a limit that the level in force has reached.
 fn hold(config: &NodeConfig, level: FeatureLevel) -> Option<String> {
     let (max, known) = (config.level_max(), FeatureLevel::KNOWN);
-    let setting = match config.votes {
-        true => format!("feature_level_max = {max}"),
-        false => "votes = false".to_owned(),
-    };
     if level > max {
         return Some(format!(
-            "feature level {level} is in force, although this node has {setting}: the level never \
-             falls. The setting only keeps it from rising further, and a rollback needs a version \
-             that supports level {level}"
+            "feature level {level} is in force, although this node has feature_level_max = {max}: \
+             the level never falls. The setting only keeps it from rising further, and a rollback \
+             needs a version that supports level {level}"
         ));
     }
     (level == max && level < known).then(|| {
         format!(
-            "the feature level is held at {level} by {setting}; this version supports {known}. To \
-             let it rise, remove the setting from all nodes and restart them one at a time"
+            "the feature level is held at {level} by feature_level_max = {max}; this version \
+             supports {known}. To let it rise, remove the setting from all nodes and restart them one at a time"
         )
     })
 }
@@ -61,10 +57,9 @@ mod tests {
             held.contains("held at 5 by feature_level_max = 5"),
             "{held}"
         );
-        (config.feature_level_max, config.votes) = (None, false);
         let late = hold(&config, FeatureLevel(6)).unwrap();
         assert!(
-            late.contains("although this node has votes = false"),
+            late.contains("although this node has feature_level_max = 5"),
             "{late}"
         );
     }

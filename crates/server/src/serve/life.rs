@@ -32,6 +32,7 @@ fn tell_standing(view: &ClusterView) {
     supervisor::status(match &view.standing {
         MemberState::Unborn => "waiting for initialization: run `mydatastore init`",
         MemberState::Joining => "waiting for the cluster",
+        MemberState::AwaitingUpgrade => "waiting for the cluster's feature level to rise",
         MemberState::Waiting => "serving, but storing no data until it joins the ring",
         MemberState::Active => "serving",
         standing if standing.goes_over() => {
@@ -48,6 +49,9 @@ fn tell_standing(view: &ClusterView) {
             cluster = %view.cluster,
             "not serving yet: waiting for the cluster to acknowledge this start"
         ),
+        MemberState::AwaitingUpgrade => {
+            tracing::info!("not serving yet: {}", view.upgrade_obstacle());
+        }
         MemberState::Waiting => tracing::info!(
             cluster = %view.cluster,
             "waiting member: coordinating requests, but storing no data until this node joins the \

@@ -73,6 +73,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             pending_bytes_max: size(config.pending_bytes_max),
             value_bytes_max,
             memory,
+            has_paxos: config.votes,
             clock_skew_us_max: config.max_clock_skew_ms * 1_000,
             scrub_interval_ms: config.scrub_interval_ms,
             scrub_rows_per_s: config.scrub_rows_per_s,

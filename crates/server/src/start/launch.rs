@@ -71,7 +71,8 @@ impl Launch {
         if may_serve.wait_for(|may| *may).await.is_err() {
             return Ok(());
         }
-        // A new cluster enables users and Paxos a moment after its creation.
+        self.await_release(&mut handle, gate).await?;
+        // A new cluster raises its level a moment after its creation.
         let level = self.config.level_max().min(FeatureLevel::KNOWN);
         let is_ready = |view: &ClusterView| {
             is_admitted(view) && (view.members.len() > 1 || view.level >= level)
@@ -102,6 +103,27 @@ impl Launch {
         let ready = banner::ready(&self.config, &view, is_founder, &warnings);
         output::progress(format!("\n{ready}\n{}", self.next_steps(&view)));
         self.follow(handle, &view).await
+    }
+
+    /// Waits until the node is admitted. If the feature level is held below the floor, the ports
+    /// open meanwhile, under the configured password, because `level release` needs them.
+    async fn await_release(
+        &self,
+        handle: &mut NodeHandle,
+        gate: &ClientGate,
+    ) -> Result<(), String> {
+        until(handle, |view| {
+            is_admitted(view) || is_held_below_floor(view)
+        })
+        .await;
+        if is_held_below_floor(&handle.view()) {
+            let is_founder = false;
+            self.setup
+                .apply_users(handle, &self.config.data_dir, is_founder)
+                .await?;
+            gate.open().await;
+        }
+        Ok(())
     }
 
     /// Waits until the cluster has taken note of the option. Says so if it keeps another value.
@@ -156,6 +178,10 @@ fn is_admitted(view: &ClusterView) -> bool {
     matches!(view.standing, MemberState::Waiting | MemberState::Active)
 }
 
+fn is_held_below_floor(view: &ClusterView) -> bool {
+    view.standing == MemberState::AwaitingUpgrade && view.access.holds_level()
+}
+
 /// Waits for a view. If the node stops first, this never returns.
 async fn until(handle: &mut NodeHandle, holds: impl Fn(&ClusterView) -> bool) {
     while !holds(&handle.view()) {
@@ -166,7 +192,9 @@ async fn until(handle: &mut NodeHandle, holds: impl Fn(&ClusterView) -> bool) {
 }
 
 async fn await_admission(handle: &mut NodeHandle) {
-    let admitted = timeout(ADMISSION_EXPECTED_WITHIN, until(handle, is_admitted));
+    let is_member =
+        |view: &ClusterView| is_admitted(view) || view.standing == MemberState::AwaitingUpgrade;
+    let admitted = timeout(ADMISSION_EXPECTED_WITHIN, until(handle, is_member));
     if admitted.await.is_err() {
         tracing::warn!(
             "the cluster has not admitted this node yet. A majority of its nodes must be running, \

@@ -88,6 +88,18 @@ impl ClusterSetup {
         dir: &Path,
         is_founder: bool,
     ) -> Result<Vec<&'static str>, String> {
+        let mut ignored = self.apply_users(handle, dir, is_founder).await?;
+        ignored.extend(limits::apply(self, handle, is_founder).await?);
+        Ok(ignored)
+    }
+
+    /// As [`Self::apply`], for the users and the password. It needs only Raft.
+    pub(super) async fn apply_users(
+        &self,
+        handle: &NodeHandle,
+        dir: &Path,
+        is_founder: bool,
+    ) -> Result<Vec<&'static str>, String> {
         let view = handle.view();
         let declared = self
             .has_file
@@ -126,7 +138,6 @@ impl ClusterSetup {
                 );
             }
         }
-        ignored.extend(limits::apply(self, handle, is_founder).await?);
         Ok(ignored)
     }
 }

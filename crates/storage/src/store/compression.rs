@@ -59,7 +59,7 @@ impl Conversion {
 }
 
 impl Store {
-    /// Says that the cluster has reached [`mds_types::FeatureLevel::COMPRESSED_VALUES`].
+    /// Says that the cluster has reached [`mds_types::FeatureLevel::FLOOR`].
     pub fn allow_compression(&mut self) {
         self.shared.conversion.allow();
     }

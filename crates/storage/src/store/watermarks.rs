@@ -233,8 +233,7 @@ impl Store {
         })
     }
 
-    /// Records durably where a refill or a full repair resumes. The cluster has to have reached
-    /// [`mds_types::FeatureLevel::BULK_COPIES`].
+    /// Records durably where a refill or a full repair resumes.
     ///
     /// # Errors
     /// As [`Store::close_epochs`].

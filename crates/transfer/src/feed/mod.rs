@@ -203,7 +203,7 @@ fn take(snapshots: &dyn Snapshots, partition_count: u16) -> Result<Cut> {
     let checked = match check_open(&cut.closed(), |keyspace| keyspace.is_some()) {
         Err(closed) => refuse(closed.to_string()),
         Ok(()) if cut.partitions.iter().any(|part| part.tracking.is_none()) => {
-            refuse("a replica needs feature level 13: finish the upgrade first")
+            refuse("the snapshot does not track changes, which a replica needs")
         }
         Ok(()) => Ok(()),
     };

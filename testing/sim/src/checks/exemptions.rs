@@ -39,8 +39,6 @@ pub enum Exemption {
     ProposerDied,
     /// A subscriber lacks the last messages of a node that has died.
     PublisherDied,
-    /// Messages are swapped or skipped below feature level 13.
-    UnnumberedMessages,
     /// A `local` request fails while a node of its region is two epochs behind.
     EpochLag,
     /// A blocked pop times out, because epochs are shorter than a Paxos round.
@@ -69,10 +67,7 @@ impl Exemption {
             | Self::EpochLag
             | Self::UndecidedHistory => 10,
             // A fault is often enough.
-            Self::ExcludedReplica
-            | Self::WrongClock
-            | Self::PublisherDied
-            | Self::UnnumberedMessages => 30,
+            Self::ExcludedReplica | Self::WrongClock | Self::PublisherDied => 30,
             // Some presets need these in a sixth to a third of their runs.
             Self::DisputedTime | Self::LastingDefect | Self::UndecidedBackup => 60,
         }

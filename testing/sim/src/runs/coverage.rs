@@ -140,7 +140,7 @@ const OPERATOR_STATES: [&str; 1] = ["node replaced"];
 
 /// What every such batch with Redis clients reaches. Its runs are short, so it is not asked for
 /// the lists above.
-const RESP_STATES: [&str; 21] = [
+const RESP_STATES: [&str; 19] = [
     "Cluster port serializable",
     "single port serializable",
     "transaction committed",
@@ -160,8 +160,6 @@ const RESP_STATES: [&str; 21] = [
     "backup amid writes checked",
     "backup has a long collection",
     "import finished",
-    "upgraded from level 6",
-    "upgraded from level 12",
 ];
 
 /// Faults that every such batch with drawn configurations has.
@@ -313,8 +311,7 @@ impl Coverage {
         let may_damage =
             draws_long_faults && settings.is_auto != Some(true) && settings.votes != Some(false);
         let may_damage = settings.has_damage.unwrap_or(may_damage);
-        let may_upgrade = draws_long_faults && settings.votes.is_none();
-        let wanted: [(&[&'static str], &Counts, bool); 14] = [
+        let wanted: [(&[&'static str], &Counts, bool); 13] = [
             (&FAULTS, &self.faults, is_long),
             (&STATES, &self.reached, is_long),
             (
@@ -340,7 +337,6 @@ impl Coverage {
             (&LONG_FAULTS, &self.faults, draws_long_faults),
             (&LONG_STATES, &self.reached, draws_long_faults),
             (&REPAIR_STATES, &self.reached, may_damage),
-            (&["upgraded from level 0"], &self.reached, may_upgrade),
         ];
         let wanted = wanted
             .into_iter()

@@ -6,8 +6,8 @@
 //!
 //! - [`run`]: the phases of one run; [`redis`], [`progress`], [`regions`], [`swarm`] and
 //!   [`recipes`]: those of special runs, with the clients that only they need;
-//! - [`acts`], [`repairs`] and [`under_hood`]: faults are carried out; [`administrator`] and
-//!   [`upgrade`]: the ring and the feature level change; [`programs`]: backups and imports;
+//! - [`acts`], [`repairs`] and [`under_hood`]: faults are carried out; [`administrator`]: the ring
+//!   changes; [`programs`]: backups and imports;
 //! - [`promises`]: what clients were told, held against all replicas at once;
 //! - [`batch`]: many seeds in parallel; [`shrink`]: a smaller schedule for a failing seed;
 //! - [`coverage`] and [`mutations`]: whether the runs reach every fault, and catch planted bugs;
@@ -33,7 +33,6 @@ pub mod run;
 pub mod shrink;
 pub mod swarm;
 pub(crate) mod under_hood;
-pub(crate) mod upgrade;
 
 use mds_cluster::AdminRequest;
 use mds_types::slot::partition_of;

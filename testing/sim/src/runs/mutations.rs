@@ -204,9 +204,6 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         Mutation::LostMessagesUnreported => {
             with_only(&[Feature::SinglePort, Feature::PubSub, Feature::Partitions])
         }
-        Mutation::EarlyMessagesUncounted => {
-            with_only(&[Feature::SinglePort, Feature::PubSub, Feature::LostDisk])
-        }
         Mutation::IndexKeepsOldTerms
         | Mutation::IndexIgnoresExpiry
         | Mutation::UnbuiltIndexMissesWrites

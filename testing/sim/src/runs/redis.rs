@@ -135,8 +135,7 @@ fn count_databases(world: &mut World, databases: RangeInclusive<u8>) {
 }
 
 pub(crate) fn await_feature_level(world: &mut World) {
-    let level = world.env.level_max();
-    let is_current = |process: &Process| process.view().level == level;
+    let is_current = |process: &Process| process.view().level == FeatureLevel::KNOWN;
     let invariant = "a new cluster reaches the newest feature level";
     bounded(world, LEVEL_NS_MAX, invariant, |world| {
         world.processes().all(is_current)
@@ -152,13 +151,10 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     if let Some(deployment) = &deployment {
         progress::prepare(world, deployment);
     }
-    if !world.env.begins_below(FeatureLevel::SEQUENCER) {
-        if random.part("first use", 0).below(UNCOUNTED_ONE_IN) > 0 {
-            count_databases(world, 1..=OWN_DATABASES);
-        }
-        world.redis.has_databases = true;
+    if random.part("first use", 0).below(UNCOUNTED_ONE_IN) > 0 {
+        count_databases(world, 1..=OWN_DATABASES);
     }
-    world.plan_upgrade(random, settings.faults_ns);
+    world.redis.has_databases = true;
     let mut drawn = draw_faults(world, random, settings, rings);
     // Keys are linearizable only while R and W are majorities.
     drawn.retain(|(_, action)| !matches!(action, Action::Ring(act) if act.ends_majorities()));
@@ -178,9 +174,7 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     let mut repair = random.part("repair", 0);
     world.env.repairs.witness = (repair.below(WITNESS_ONE_IN) == 0).then_some(repair);
     let mut imports = random.part("imports", 0);
-    let is_drawn = start_backups(world, random, settings)
-        && world.redis.has_databases
-        && imports.below(IMPORT_ONE_IN) == 0;
+    let is_drawn = start_backups(world, random, settings) && imports.below(IMPORT_ONE_IN) == 0;
     let env = &world.env;
     if env.has(Feature::Import) || is_drawn && !env.lacks(Feature::Import) {
         // An import replaces all keys of its keyspace, and these clients have no other.
@@ -296,7 +290,6 @@ fn clock_error_ns(env: &Env) -> u64 {
 fn rules_of(group: &Group, env: &Env) -> Rules {
     Rules {
         port: group.port,
-        keeps_order: group.port == Port::Single && !env.begins_below(FeatureLevel::SEQUENCER),
         clock_error_ns: clock_error_ns(env),
         may_lack_space: ["disk low", "disk full"]
             .iter()

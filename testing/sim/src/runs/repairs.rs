@@ -34,7 +34,7 @@ impl World {
     pub(crate) fn damage(&mut self, node: usize, draw: u64, down_ns: u64) {
         let (machine, env) = (&mut self.machines[node], &mut self.env);
         let level = machine.process.as_ref().map(|it| it.view().level);
-        if env.repairs.node.is_some() || level < Some(FeatureLevel::SELF_REPAIR) {
+        if env.repairs.node.is_some() || level < Some(FeatureLevel::FLOOR) {
             return;
         }
         let witness = env.repairs.witness.take();

@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 use mds_cluster::{MemberStage, MemberState};
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::NodeId;
 
 use crate::checks::exemptions::Exemption;
 use crate::checks::oracle::Violation;
@@ -39,7 +39,6 @@ use crate::world::regions::{Layout, RegionTrial};
 use crate::world::rings::RingConfig;
 use crate::world::tape::{self, Focus, Tape};
 use crate::world::trace::Detail;
-use crate::world::upgrade::Upgrade;
 pub(crate) use healing::{RING_ENDS, RING_NS_MAX, bounded, heal};
 
 /// The cluster has to be born and complete within this time, nanoseconds.
@@ -51,8 +50,8 @@ const BIRTH_CRASH_ONE_IN: u64 = 6;
 /// Keys have one writer each in one of so many runs.
 const ONE_WRITER_ONE_IN: u64 = 5;
 
-/// The cluster begins without Paxos, as in the first release, in one of so many runs.
-const FIRST_LEVEL_ONE_IN: u64 = 4;
+/// The nodes run without Paxos in one of so many runs.
+const NO_PAXOS_ONE_IN: u64 = 4;
 
 /// Nodes do not scrub in one of so many runs.
 const UNSCRUBBED_ONE_IN: u64 = 3;
@@ -374,10 +373,10 @@ fn live(seed: u64, settings: &Settings) -> Report {
         0 => Workload::OneWriterPerKey,
         _ => Workload::Anybody,
     };
-    let is_old = random.part("votes", 0).below(FIRST_LEVEL_ONE_IN) == 0;
+    let is_without_paxos = random.part("votes", 0).below(NO_PAXOS_ONE_IN) == 0;
     let (nodes, votes) = (
         settings.nodes.unwrap_or(drawn),
-        settings.votes.unwrap_or(!is_old),
+        settings.votes.unwrap_or(!is_without_paxos),
     );
     let is_drawn = settings.long_fault.is_none() && settings.schedule.is_none();
     let settings = &with_long_fault(settings, &random, nodes, votes);
@@ -392,7 +391,8 @@ fn live(seed: u64, settings: &Settings) -> Report {
         settings.detail,
     );
     if let Some(focus) = &settings.focus {
-        let tape = Tape::new(focus.clone(), world.config.partition_count);
+        let mut tape = Tape::new(focus.clone(), world.config.partition_count);
+        tape.has_paxos = votes;
         world.env.tape = Some(Box::new(tape));
     }
     if let Some(features) = features {
@@ -413,17 +413,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
     world.env.repairs.are_drawn = settings.has_damage.unwrap_or(is_damaged);
     world.env.repairs.is_rollback = settings.has_rollback;
     prepare_for_long_fault(&mut world, settings.long_fault);
-    world.env.upgrade = match settings.trial {
-        _ if let Some(features) = features => swarm::cluster::draw_upgrade(features, &random),
-        Some(Trial::OneSickNode) => None,
-        _ if layout.is_some() => None,
-        _ if settings.is_resp => Upgrade::draw_later(&random),
-        _ if is_old && settings.votes.is_none() && is_drawn && is_short => {
-            Upgrade::draw_first(&random)
-        }
-        _ => None,
-    };
-    if votes || world.env.upgrade.is_some() {
+    if votes {
         world.env.votes = true;
         world.env.watch.expect_votes();
     }
@@ -688,25 +678,13 @@ pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Setti
 fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingConfig) {
     let drawn = draw_faults(world, random, settings, rings);
     plan_faults(world, drawn, settings);
-    world.plan_upgrade(random, settings.faults_ns);
-    if world.env.votes && !world.env.begins_below(FeatureLevel::VOTES) {
-        // What was written before all have heard that there are votes, the last write wins.
-        let has_heard = |process: &Process| process.view().level >= FeatureLevel::VOTES;
-        // Faults may have ended all processes: nobody has heard anything then.
-        let have_all_heard =
-            |world: &World| world.processes().count() > 0 && world.processes().all(has_heard);
-        let until_ns = world.env.now_ns + BIRTH_NS_MAX;
-        world.run(until_ns, have_all_heard);
-        // There are none for as long as somebody is missing who may not know them.
-        world.env.votes_from_start = have_all_heard(world);
-    }
     world.clients.work(&mut world.env);
     if world.env.votes {
         world.counters.crowd.begin(&mut world.env);
         world.lists.crowd.begin(&mut world.env);
         start_backups(world, random, settings);
     }
-    if world.env.layout.is_some() && world.env.votes_from_start {
+    if world.env.layout.is_some() && world.env.votes {
         world.weak_writers.begin(&mut world.env);
     }
     let until_ns = world.env.now_ns + settings.faults_ns;
@@ -738,7 +716,6 @@ fn report(seed: u64, mut world: World) -> Report {
             process.describe_state(&mut world.env);
         }
     }
-    world.count_upgrade();
     let told = told(seed, &mut world);
     Report {
         seed,

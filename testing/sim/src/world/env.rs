@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mds_cluster::{ClusterView, DecodedMessage};
 use mds_node::api::{Described, Request};
 use mds_node::sync_io::RootOf;
-use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, TopologyVersion};
+use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
 
 use crate::checks::oracle::{Violation, Watch};
 use crate::random::Random;
@@ -25,7 +25,6 @@ use crate::world::stalls::{Stalls, Work};
 use crate::world::tape::Tape;
 use crate::world::trace::Trace;
 use crate::world::tuning::Tuning;
-use crate::world::upgrade::Upgrade;
 
 /// Which start of which node has surveyed the members, and what each of them said.
 pub(crate) type Surveyed = ((usize, u64), Vec<(NodeId, Described)>);
@@ -126,10 +125,6 @@ pub(crate) struct Env {
     pub(crate) acknowledged_at_ns: BTreeMap<usize, u64>,
     /// Nodes know votes, and clients count.
     pub(crate) votes: bool,
-    /// None: the nodes hold no feature level.
-    pub(crate) upgrade: Option<Upgrade>,
-    /// All nodes had heard of votes when the clients began.
-    pub(crate) votes_from_start: bool,
     /// The greatest N that any ring had, or was to have: smaller quorums need not have met.
     pub(crate) replicas_max: u8,
     /// A record that a disk has lost, and that has not been found yet.
@@ -161,17 +156,6 @@ impl Env {
     /// Whether a swarm has switched this feature off. A preset has switched nothing off.
     pub(crate) fn lacks(&self, feature: Feature) -> bool {
         self.features.is_some_and(|features| !features.has(feature))
-    }
-
-    /// The feature level that the nodes allow now.
-    pub(crate) fn level_max(&self) -> FeatureLevel {
-        let pending = self.upgrade.filter(|it| self.now_ns < it.at_ns);
-        pending.map_or(FeatureLevel::KNOWN, |it| it.from)
-    }
-
-    /// Whether the run begins with an upgrade from below this level.
-    pub(crate) fn begins_below(&self, level: FeatureLevel) -> bool {
-        self.upgrade.is_some_and(|it| it.from < level)
     }
 
     /// A machine's wall clock is made wrong, by so much.

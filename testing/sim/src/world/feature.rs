@@ -56,10 +56,6 @@ features! {
         ["node joined automatically", "node replaced automatically", "absent node removed"];
     /// The nodes differ in `value_bytes_max` and `memory_max`.
     UnequalLimits: "unequal-limits", 20, ["nodes with different limits"];
-    /// The feature level of a release is held at first, and rises during the faults.
-    Upgrade: "upgrade", 25,
-        ["upgraded from level 6", "upgraded from level 12", "upgraded from level 13",
-         "upgraded from level 14"];
 
     /// Redis clients use the databases.
     SinglePort: "single-port", 60, ["single port serializable"];

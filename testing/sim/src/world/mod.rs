@@ -7,8 +7,8 @@
 //! - [`node`] and [`clock`]: machines; [`network`], [`connection`], [`sites`] and [`distribution`]:
 //!   their links to each other and to clients;
 //! - [`deployment`], [`feature`], [`regions`] and [`tuning`]: the configuration of a run;
-//! - [`faults`], [`sick_links`], [`stalls`] and [`repairs`]: what may go wrong; [`rings`] and
-//!   [`upgrade`]: what an administrator may change;
+//! - [`faults`], [`sick_links`], [`stalls`] and [`repairs`]: what may go wrong; [`rings`]: what an
+//!   administrator may change;
 //! - [`trace`], [`tape`] and [`meter`]: the records of a run, for people and for programs.
 //!
 //! The world imports only the [checks](crate::checks): the nodes report to their oracle.
@@ -34,4 +34,3 @@ pub(crate) mod stalls;
 pub(crate) mod tape;
 pub(crate) mod trace;
 pub(crate) mod tuning;
-pub(crate) mod upgrade;

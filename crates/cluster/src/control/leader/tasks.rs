@@ -104,6 +104,11 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
             members: plan.members,
         }));
     }
+    // Below the floor, no request is served until this is done.
+    if situation.known_to_all > state.level {
+        let to = situation.known_to_all;
+        return Some(Propose(Command::RaiseLevel { to }));
+    }
     if situation.epoch_due || state.transition_wants_epoch() {
         let (to, floor) = (Epoch(state.epoch.0 + 1), situation.floor);
         return Some(Propose(Command::AdvanceEpochWithFloor { to, floor }));
@@ -141,10 +146,6 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
         .or_else(|| repair(situation))
         .or_else(|| change_of_ring(situation))
         .or_else(|| arrived(situation))
-        .or_else(|| {
-            let level = situation.known_to_all;
-            (level > state.level).then_some(Propose(Command::RaiseLevel { to: level }))
-        })
 }
 
 /// A member whose damaged store can be repaired now. Its refill will need all other replicas.

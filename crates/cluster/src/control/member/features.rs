@@ -9,11 +9,13 @@
 //! 1. A report counts only while the start that sent it is the member's committed one, because the
 //!    next start may be of an older version.
 //! 2. A member without a report supports only the present level. Members that were given up, or are
-//!    being removed as dead, do not count: their removal may need a new feature.
+//!    being removed as dead, do not count: their removal may need a new feature. Below the floor
+//!    no ring change advances, so no member counts that a change has excluded.
 //! 3. A member that holds the level back only offers less. It still takes part at any level that it
 //!    supports, and the level never falls.
 //! 4. No leader proposes a level while the cluster's state holds it. Members go on reporting, so
 //!    the level rises as soon as it is released.
+//! 5. A new cluster rises to the floor without reports, so it serves although a founder is down.
 
 use std::collections::BTreeMap;
 
@@ -65,15 +67,21 @@ impl FeatureLevels {
         if self.offered <= state.level || state.access.holds_level() {
             return state.level;
         }
+        let floor = self.offered.min(FeatureLevel::FLOOR);
+        if state.level < floor && state.is_being_founded_by(me) {
+            return floor;
+        }
+        let is_below_floor = state.level < FeatureLevel::FLOOR;
         let members = state.members.iter();
-        let is_removed_as_dead = |node: &NodeId| {
+        let is_written_off = |node: &NodeId| {
             let open = state.transition.as_ref();
             open.is_some_and(|open| {
-                open.excluded.contains(node) && open.topology.member(*node).is_none()
+                open.excluded.contains(node)
+                    && (is_below_floor || open.topology.member(*node).is_none())
             })
         };
-        let asked = members
-            .filter(|(node, _)| !state.past.lost.contains(node) && !is_removed_as_dead(node));
+        let asked =
+            members.filter(|(node, _)| !state.past.lost.contains(node) && !is_written_off(node));
         let known = asked.map(|(node, member)| match self.heard.get(node) {
             _ if *node == me => self.offered,
             Some((nonce, level)) if *nonce == member.boot_nonce => *level,

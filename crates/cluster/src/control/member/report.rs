@@ -4,8 +4,8 @@
 //! Reports are repeated until the replicated state shows them, because messages get lost and
 //! leaders change.
 
-use mds_raft::state::{ClusterState, Command, StoreReport};
-use mds_types::{Epoch, FeatureLevel, NodeId, RingStage, TopologyVersion};
+use mds_raft::state::{ClusterState, Command, StoreReport, levels};
+use mds_types::{Epoch, NodeId, RingStage, TopologyVersion};
 
 use crate::control::local::LocalNode;
 use crate::view::MemberState;
@@ -81,7 +81,7 @@ impl Reports {
         {
             commands.push(Command::WithdrawDamage { member: me, boot });
         } else if let Some(report) = &self.store
-            && state.level >= FeatureLevel::SELF_REPAIR
+            && state.level >= levels::SELF_REPAIR
             && state.repairs.is_news(me, report)
         {
             commands.push(Command::ReportStore {

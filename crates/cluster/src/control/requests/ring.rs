@@ -16,8 +16,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use mds_raft::exec::lock;
-use mds_raft::state::{ClusterState, Command, Response, RingChange};
-use mds_types::{FeatureLevel, NodeId, Quorums, Regions, RequestId};
+use mds_raft::state::{ClusterState, Command, Response, RingChange, levels};
+use mds_types::{FeatureLevel, NodeId, RequestId};
 
 use crate::admin::{ADMIN_TIMEOUT_NS, ADMIN_WAITING_MAX, AdminError, AdminReply, RingRequest};
 use crate::control::local::LocalNode;
@@ -30,9 +30,6 @@ const ASK_EVERY_NS: u64 = 500_000_000;
 
 /// The leader remembers so many of the forwarded requests that it has applied or refused.
 const DECIDED_MAX: usize = 1024;
-
-/// Why there can be no users.
-const NO_USERS_YET: &str = "some nodes do not support users yet: upgrade them first";
 
 /// An administrator's request that waits for its answer.
 struct WaitingChange {
@@ -271,6 +268,12 @@ fn command_for(
     change_id: RequestId,
     change: &RingRequest,
 ) -> Result<Command, String> {
+    if state.level < level_needed_by(change) {
+        return Err(format!(
+            "the cluster is at feature level {}: finish the upgrade first",
+            state.level
+        ));
+    }
     let one = |node: &NodeId| BTreeSet::from([*node]);
     let check_dead = |nodes: &BTreeSet<NodeId>, forced: bool| {
         let alive = nodes.iter().find(|node| !forced && is_alive(**node));
@@ -324,9 +327,6 @@ fn command_for(
             database,
             bytes_max,
         } => {
-            if state.level < FeatureLevel::BOUNDS {
-                return Err("some members do not support database size limits yet".to_owned());
-            }
             return Ok(Command::SetBound {
                 database,
                 bytes_max,
@@ -337,9 +337,6 @@ fn command_for(
             bytes_max,
             policy,
         } => {
-            if state.level < FeatureLevel::VOLATILE_EVICTION {
-                return Err("some members do not support eviction policies yet".to_owned());
-            }
             return Ok(Command::SetEviction {
                 database,
                 bytes_max,
@@ -347,43 +344,23 @@ fn command_for(
             });
         }
         RingRequest::MergeSettings(change) => {
-            if state.level < FeatureLevel::CLUSTER_SETTINGS {
-                return Err("some members do not support cluster settings yet".to_owned());
-            }
             return Ok(Command::MergeSettings(change.clone()));
         }
         RingRequest::SetLoad { was, becomes } => {
-            if state.level < FeatureLevel::LOADING {
-                return Err("some members do not support imports yet".to_owned());
-            }
             let (was, becomes) = (was.clone(), becomes.clone());
             return Ok(Command::SetLoad { was, becomes });
-        }
-        RingRequest::NoteFollower(_) | RingRequest::ForgetFollower(_)
-            if state.level < FeatureLevel::FOLLOWERS =>
-        {
-            return Err("some members do not support continuous backups yet".to_owned());
         }
         RingRequest::NoteFollower(report) => return Ok(Command::NoteFollower(report.clone())),
         RingRequest::ForgetFollower(location) => {
             return Ok(Command::ForgetFollower(location.clone()));
         }
         RingRequest::BeginPrefixLoad(load, prefixes) => {
-            if state.level < FeatureLevel::LOAD_PREFIXES {
-                return Err("some members cannot close a prefix yet".to_owned());
-            }
             return Ok(Command::BeginPrefixLoad(load.clone(), prefixes.clone()));
         }
         RingRequest::NoteBackup(backup) => {
-            if state.level < FeatureLevel::BACKUPS {
-                return Err("some members do not support backups yet".to_owned());
-            }
             return Ok(Command::NoteBackup(backup.clone()));
         }
         RingRequest::SetUser { name, was, becomes } => {
-            if state.level < FeatureLevel::USERS {
-                return Err(NO_USERS_YET.to_owned());
-            }
             return Ok(Command::SetUser {
                 name: name.clone(),
                 was: was.clone(),
@@ -391,12 +368,6 @@ fn command_for(
             });
         }
     };
-    let names_regions = |it: &Quorums| it.regions != Regions::NONE;
-    if ring_change.quorums.as_ref().is_some_and(names_regions)
-        && state.level < FeatureLevel::REGIONS
-    {
-        return Err("some members do not support regions yet: upgrade them first".to_owned());
-    }
     // A repeated request may find the nodes removed, or alive again. Its ID decides.
     if !state
         .requests
@@ -409,6 +380,19 @@ fn command_for(
         request: change_id,
         change: ring_change,
     })
+}
+
+/// Below the floor, members may run any release. Only what can let the level rise is proposed then:
+/// getting rid of a dead member, and releasing the hold, which is a user.
+fn level_needed_by(request: &RingRequest) -> FeatureLevel {
+    match request {
+        RingRequest::Remove { .. }
+        | RingRequest::Replace { .. }
+        | RingRequest::Exclude { .. }
+        | RingRequest::Abort => FeatureLevel::default(),
+        RingRequest::SetUser { .. } => levels::USERS,
+        _ => FeatureLevel::FLOOR,
+    }
 }
 
 /// Why a change has to wait: a joiner is a live member, but its start is not committed yet.

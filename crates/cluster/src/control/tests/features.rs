@@ -1,10 +1,11 @@
 //! Versions of the program are mixed: what is used, and who may take part.
 
-use mds_types::FeatureLevel;
-use mds_types::sweep;
+use mds_raft::state::{ClusterState, Command, Response, RingChange};
+use mds_types::{FeatureLevel, RequestId, sweep};
 
-use super::sim::{SECOND, World, born};
+use super::sim::{SECOND, World, born, gather};
 use crate::RingRequest;
+use crate::control::member::features::FeatureLevels;
 use crate::state::LEVEL_HOLD_USER;
 use crate::view::MemberState;
 
@@ -129,9 +130,103 @@ fn a_limit_below_the_level_in_force_holds_it_there_and_the_node_takes_part() {
     let mut world = born(730, 3);
     world.run_until(15 * SECOND, |world| all_have(world, 0));
     for node in 0..3 {
-        world.nodes[node].level_max = Some(FeatureLevel::FIRST);
+        world.nodes[node].level_max = Some(FeatureLevel(0));
         upgrade(&mut world, node, 1);
         world.run_for(15 * SECOND);
     }
     assert!(all_have(&world, 0) && world.standing_is(&MemberState::Active, &[0, 1, 2]));
+}
+
+/// Three nodes of the release before the floor. They have no data plane here, so they all look as
+/// if they were waiting.
+fn below_the_floor(seed: u64) -> World {
+    let old = FeatureLevel(FeatureLevel::FLOOR.0 - 1);
+    let mut world = World::new(seed, 3);
+    for node in 0..3 {
+        world.nodes[node].knows = old;
+        world.restart(node);
+    }
+    gather(&mut world);
+    world.init(0, 3);
+    world.run_until(30 * SECOND, |world| {
+        world.standing_is(&MemberState::AwaitingUpgrade, &[0, 1, 2]) && world.view(0).level == old
+    });
+    world
+}
+
+#[test]
+fn below_the_floor_no_node_serves_until_the_last_one_is_upgraded() {
+    let mut world = below_the_floor(740);
+    for node in 0..3 {
+        assert!(world.standing_is(&MemberState::AwaitingUpgrade, &[0, 1, 2]));
+        upgrade(&mut world, node, 0);
+        world.run_for(15 * SECOND);
+    }
+    assert!(all_have(&world, 0) && world.standing_is(&MemberState::Active, &[0, 1, 2]));
+}
+
+#[test]
+fn below_the_floor_no_command_is_proposed_that_an_older_member_might_not_read() {
+    let mut world = below_the_floor(741);
+    let limit = RingRequest::SetBound {
+        database: 0,
+        bytes_max: Some(1 << 20),
+    };
+    world.nodes[0].admin.clear();
+    world.ask(0, 1, limit);
+    world.run_until(15 * SECOND, |world| !world.nodes[0].admin.is_empty());
+    let refusal = world.nodes[0].admin[0].clone().unwrap_err().to_string();
+    assert!(refusal.contains("finish the upgrade first"), "{refusal}");
+}
+
+fn state_of_three(seed: u64) -> ClusterState {
+    let mut world = born(seed, 3);
+    world.run_for(5 * SECOND);
+    world
+        .control(0)
+        .local
+        .consensus
+        .state(Clone::clone)
+        .unwrap()
+}
+
+/// The change keeps the dead member on the ring, and cannot end before the others serve.
+#[test]
+fn below_the_floor_an_excluded_member_does_not_hold_the_level_back() {
+    let mut state = state_of_three(742);
+    let [me, other, dead] = Vec::from_iter(state.members.keys().copied())[..] else {
+        panic!("{state:?}");
+    };
+    let request = RequestId(1);
+    let change = RingChange {
+        reweigh: [(me, 200)].into(),
+        ..RingChange::default()
+    };
+    assert_eq!(
+        state.apply(&Command::BeginTransition { request, change }),
+        Response::Done
+    );
+    let exclude = Command::Exclude {
+        request,
+        node: dead,
+        forced: false,
+    };
+    assert_eq!(state.apply(&exclude), Response::Done);
+    let mut levels = FeatureLevels::new(later(1));
+    levels.heard(other, state.members[&other].boot_nonce, later(1));
+    assert_eq!(levels.of_all(me, &state), later(0));
+    state.level = FeatureLevel(FeatureLevel::FLOOR.0 - 1);
+    assert_eq!(levels.of_all(me, &state), later(1));
+}
+
+#[test]
+fn a_new_cluster_rises_to_the_floor_without_the_reports_of_its_founders() {
+    let mut state = state_of_three(743);
+    state.level = FeatureLevel(0);
+    let me = *state.members.keys().next().unwrap();
+    let levels = FeatureLevels::new(later(1));
+    assert_eq!(levels.of_all(me, &state), FeatureLevel::FLOOR);
+    // A member that has been restarted may have run an older release.
+    state.members.get_mut(&me).unwrap().boot = 2;
+    assert_eq!(levels.of_all(me, &state), FeatureLevel(0));
 }

@@ -6,7 +6,6 @@
 //! codes of a field with many vectors.
 
 use bytes::{Bytes, BytesMut};
-use mds_types::FeatureLevel;
 
 use super::row::{self, LONG_STRING, NUMBER, STRING, expiry_term};
 use super::term::{Class, SHORT_BYTES_MAX, ordered};
@@ -15,6 +14,7 @@ use crate::part::{put_number, put_part};
 use crate::search::definition::{Definition, Field, Flag, Kind};
 use crate::search::document::Document;
 use crate::search::text::{Words, count_words, lowercase_bytes, stem};
+use crate::search::vector::CodeForm;
 use crate::search::vector::Space;
 use crate::search::{shown, vector};
 use crate::work::Work;
@@ -119,13 +119,13 @@ impl Entries {
         key: &[u8],
         document: &Document,
         definition: &Definition,
-        level: FeatureLevel,
+        code_form: CodeForm,
         work: &Work,
     ) -> Entries {
         let mut builder = Builder {
             definition,
             document,
-            level,
+            code_form,
             work,
             terms: Vec::new(),
             field_start: 0,
@@ -160,7 +160,7 @@ impl Entries {
 struct Builder<'a> {
     definition: &'a Definition,
     document: &'a Document,
-    level: FeatureLevel,
+    code_form: CodeForm,
     work: &'a Work,
     terms: Vec<(Vec<u8>, Vec<u8>)>,
     /// The position of the first term of the current field.
@@ -196,8 +196,8 @@ impl Builder<'_> {
             if codes == vector::WIDE {
                 return;
             }
-            vector::put_code(vector, self.level, codes);
-            if codes.len() >= next_measurement && self.level >= FeatureLevel::WIDE_FIELDS {
+            vector::put_code(vector, self.code_form, codes);
+            if codes.len() >= next_measurement {
                 next_measurement += CODE_BYTES_PER_MEASUREMENT;
                 if codes.len() > self.work.spare_memory() / MEMORY_PER_CODE_BYTE {
                     *codes = vector::WIDE.to_vec();
@@ -220,7 +220,6 @@ impl Builder<'_> {
         }
         let count = self.terms.len() - self.field_start + 1;
         self.is_wide = count.is_multiple_of(POSTINGS_PER_MEASUREMENT)
-            && self.level >= FeatureLevel::WIDE_FIELDS
             && count > self.work.spare_memory() / MEMORY_PER_POSTING;
         if self.is_wide {
             self.terms.truncate(self.field_start + 1);

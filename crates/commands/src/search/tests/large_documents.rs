@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use mds_types::FeatureLevel;
-
 use super::{Database, words};
 use crate::{PageCache, Reply};
 
@@ -118,16 +116,13 @@ fn the_documents_of_the_results_may_exceed_the_work_of_a_query() {
 }
 
 /// Stores a document with so many tags and numbers while little memory is free, and a small one.
-fn with_many_values(count: usize, level: FeatureLevel) -> Database {
-    let mut database = Database {
-        level: Some(level),
-        ..Database::default()
-    };
+fn with_many_values(count: usize, free_bytes: usize) -> Database {
+    let mut database = Database::default();
     database.ask("FT.CREATE i ON JSON SCHEMA $.g[*] AS g TAG $.n AS n NUMERIC");
     let numbers = Vec::from_iter(0..count);
     let tags = Vec::from_iter(numbers.iter().map(|number| format!("T{number}")));
     database.execute(|db| {
-        db.limit_memory(&PageCache::new(0).with_free_memory(Arc::new(|| 2_000_000)));
+        db.limit_memory(&PageCache::new(0).with_free_memory(Arc::new(move || free_bytes)));
         let set = format!(r#"JSON.SET k $ `{{"g":{tags:?},"n":{numbers:?}}}`"#);
         db.run(&words(&set)).unwrap();
     });
@@ -145,9 +140,9 @@ fn postings_of(database: &mut Database) -> usize {
 #[test]
 fn values_whose_postings_would_not_fit_into_memory_are_found_in_the_document() {
     let mut databases = [
-        with_many_values(1_500, FeatureLevel::KNOWN),
-        with_many_values(15_000, FeatureLevel::KNOWN),
-        with_many_values(1_500, FeatureLevel::JSON_AND_SEARCH),
+        with_many_values(1_500, 2_000_000),
+        with_many_values(15_000, 2_000_000),
+        with_many_values(1_500, 1 << 30),
     ];
     assert_eq!(databases.each_mut().map(postings_of), [8, 8, 3_004]);
     for database in &mut databases {

@@ -10,8 +10,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_types::{Body, FeatureLevel, Hlc, NodeId, Version};
+use mds_types::{Body, Hlc, NodeId, Version};
 
+use super::vector::CodeForm;
 use super::{BUILD_STEP, BUILDING, CATALOG_KEY, Catalog, KeyPage, confined};
 use crate::tests::{Bench, NOW_MS, show};
 use crate::{Found, Reply, Sizes, Source, WorkingSet, is_page};
@@ -49,8 +50,7 @@ pub(crate) struct Database {
     sizes: Sizes,
     passed_ms: u64,
     executions: u64,
-    /// `None` for the newest.
-    level: Option<FeatureLevel>,
+    code_form: CodeForm,
 }
 
 /// Splits a command at spaces, except between backticks.
@@ -84,7 +84,7 @@ impl Database {
             node: NodeId(1),
         };
         let mut db = WorkingSet::new(NOW_MS + self.passed_ms, 1 << 20, 0);
-        db.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
+        db.search.code_form = self.code_form;
         db.set_trees(version, self.sizes);
         db.set_source(self.records.clone(), usize::MAX);
         let result = run(&mut db);
@@ -202,15 +202,6 @@ fn the_description_of_an_index_has_the_positions_of_redis() {
     let by_field = show(&fields[33].1);
     assert!(by_field.contains("attribute:g Index Errors:{indexing failures:0"));
     assert!(by_field.contains("attribute:n Index Errors:{indexing failures:1"));
-}
-
-#[test]
-fn an_older_import_does_not_take_a_cluster_of_its_level_for_redisearch() {
-    let mut database = Database::default();
-    database.ask(CREATE);
-    assert!(database.ask("FT.INFO i").contains("cursor_stats"));
-    database.level = Some(FeatureLevel::JSON_AND_SEARCH);
-    assert!(!database.ask("FT.INFO i").contains("cursor_stats"));
 }
 
 #[test]

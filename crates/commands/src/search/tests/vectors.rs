@@ -1,13 +1,14 @@
 //! The bounds of 8-bit codes, and the exactness that follows from them.
 
 use bytes::Bytes;
-use mds_types::FeatureLevel;
 use mds_types::random::SplitMix64;
 
 use super::{Database, words};
 use crate::Source;
 use crate::search::BUILD_STEP;
-use crate::search::vector::{DIMENSIONS_MAX, Metric, Probe, integer_dot, portable_dot, put_code};
+use crate::search::vector::{
+    CodeForm, DIMENSIONS_MAX, Metric, Probe, integer_dot, portable_dot, put_code,
+};
 use crate::tests::show;
 
 fn vector(random: &mut SplitMix64, dimensions: usize, offset: f32, scale: f32) -> Vec<f32> {
@@ -40,7 +41,7 @@ fn a_distance_is_within_the_bounds_of_its_code_at_any_magnitude() {
         let probe = Probe::new(query.clone(), Metric::ALL[round % 3]);
         for other in [stored, query] {
             let mut code = Vec::new();
-            put_code(&other, FeatureLevel::KNOWN, &mut code);
+            put_code(&other, CodeForm::WithOutliers, &mut code);
             for bounds in [probe.bounds(&code), probe.close_bounds(&code)] {
                 assert!(
                     (bounds.lower..=bounds.upper).contains(&probe.distance(&other)),
@@ -60,20 +61,20 @@ fn the_close_bounds_of_a_near_vector_are_less_than_half_as_wide() {
         vector
     });
     let mut code = Vec::new();
-    put_code(&stored, FeatureLevel::KNOWN, &mut code);
+    put_code(&stored, CodeForm::WithOutliers, &mut code);
     let probe = Probe::new(query, Metric::Cosine);
     let [wide, close] = [probe.bounds(&code), probe.close_bounds(&code)];
     assert!(2.0 * (close.upper - close.lower) < wide.upper - wide.lower);
 }
 
 #[test]
-fn codes_have_outliers_only_from_their_level_on_and_both_forms_can_be_mixed() {
+fn both_forms_of_codes_can_be_mixed() {
     let mut codes = Vec::new();
-    put_code(&[127.0, 0.0], FeatureLevel::JSON_AND_SEARCH, &mut codes);
+    put_code(&[127.0, 0.0], CodeForm::Plain, &mut codes);
     let header = [1.0, 127.0, 0.0].map(f64::to_le_bytes);
     assert_eq!(codes, [header.as_flattened(), &[127, 0]].concat());
-    put_code(&[1.0, 50.0], FeatureLevel::KNOWN, &mut codes);
-    put_code(&[-3.0, -4.0], FeatureLevel::KNOWN, &mut codes);
+    put_code(&[1.0, 50.0], CodeForm::WithOutliers, &mut codes);
+    put_code(&[-3.0, -4.0], CodeForm::WithOutliers, &mut codes);
     for query in [[127.0, 0.0], [1.0, 50.0], [-3.0, -4.0]] {
         assert!(
             Probe::new(query.into(), Metric::Cosine)
@@ -101,11 +102,11 @@ fn a_large_component_does_not_make_a_query_read_most_documents() {
     for count in [50, 500] {
         let mut database = Database::default();
         database.ask("FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 256 DISTANCE_METRIC L2");
-        let [old, new] = [FeatureLevel::JSON_AND_SEARCH, FeatureLevel::KNOWN].map(|level| {
+        let [old, new] = [CodeForm::Plain, CodeForm::WithOutliers].map(|form| {
             database.execute(|db| {
-                db.set_level(level);
+                db.search.code_form = form;
                 for (number, vector) in stored[..count].iter().enumerate() {
-                    let write = words(&format!("HSET {number} level {level} v"));
+                    let write = words(&format!("HSET {number} form {form:?} v"));
                     db.run(&[write, vector.clone()].concat()).unwrap();
                 }
             });
@@ -127,9 +128,9 @@ fn an_older_index_is_converted_in_steps_and_answers_meanwhile() {
     };
     let query = with_vector("FT.SEARCH i `*=>[KNN 3 @v $v]` NOCONTENT PARAMS 2 v");
     let writes = Vec::from_iter((0..300).map(|number| with_vector(&format!("HSET {number} v"))));
-    let [mut old, mut new] = [FeatureLevel::JSON_AND_SEARCH, FeatureLevel::KNOWN].map(|level| {
+    let [mut old, mut new] = [CodeForm::Plain, CodeForm::WithOutliers].map(|form| {
         let mut database = Database {
-            level: Some(level),
+            code_form: form,
             ..Database::default()
         };
         database.ask("FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 64 DISTANCE_METRIC L2");
@@ -138,7 +139,10 @@ fn an_older_index_is_converted_in_steps_and_answers_meanwhile() {
                 db.run(write).unwrap();
             }
         });
-        assert!(!database.records.catalog().unwrap().needs_steps(level));
+        assert_eq!(
+            database.records.catalog().unwrap().needs_steps(),
+            form == CodeForm::Plain
+        );
         database
     });
     assert!(
@@ -148,27 +152,17 @@ fn an_older_index_is_converted_in_steps_and_answers_meanwhile() {
             .record
             .starts_with(&[0, 1, 1, 1])
     );
-    old.level = None;
+    old.code_form = CodeForm::WithOutliers;
     assert_ne!(codes_of(&mut old), codes_of(&mut new));
     // The first deletion is that of the document at the cursor.
     for deleted in [172, 299, 0, 1] {
-        assert!(
-            old.records
-                .catalog()
-                .unwrap()
-                .needs_steps(FeatureLevel::KNOWN)
-        );
+        assert!(old.records.catalog().unwrap().needs_steps());
         assert_eq!(old.ask(BUILD_STEP), "OK");
         for command in [&words(&format!("DEL {deleted}")), &query] {
             assert_eq!(old.run(command), new.run(command));
         }
     }
-    assert!(
-        !old.records
-            .catalog()
-            .unwrap()
-            .needs_steps(FeatureLevel::KNOWN)
-    );
+    assert!(!old.records.catalog().unwrap().needs_steps());
     assert_eq!(codes_of(&mut old), codes_of(&mut new));
     assert_eq!(old.verify(), Ok(296));
 }

@@ -357,15 +357,6 @@ fn search(call: &mut Call<'_>, kind: Kind) -> Outcome {
     count_of(count)
 }
 
-fn by_polygon(words: &[Bytes]) -> Option<&'static str> {
-    let syntax = match words.is(0, "GEOSEARCH") {
-        true => options::GEOSEARCH,
-        false => options::GEOSEARCHSTORE,
-    };
-    let operand = syntax.operands_of(words, &["BYPOLYGON"]).next();
-    operand.map(|_| "BYPOLYGON")
-}
-
 pub(crate) const COMMANDS: &[Spec] = commands! { Geo:
     "GEORADIUS" -6 [WRITE DENYOOM] stored(&options::GEORADIUS)
         => |call| search(call, Kind::AroundPlace),
@@ -378,7 +369,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Geo:
     "GEORADIUSBYMEMBER_RO" -5 [READONLY] key(R) => |call| search(call, Kind::AroundMember),
         "Returns the members near a member";
     "GEOSEARCH" -7 [READONLY] key(R) => |call| search(call, Kind::Search),
-        "Returns the members in a circle, box or polygon", new_option: Some(by_polygon);
+        "Returns the members in a circle, box or polygon";
     "GEOSEARCHSTORE" -8 [WRITE DENYOOM] two(W, R) => |call| search(call, Kind::SearchAndStore),
-        "Stores the members in a circle, box or polygon", new_option: Some(by_polygon);
+        "Stores the members in a circle, box or polygon";
 };

@@ -152,12 +152,11 @@ impl Expiring {
         writer: &mut PageWriter<'_>,
         out: &mut BytesMut,
     ) -> Vec<Location> {
-        let stays_whole =
-            self.entries.location().is_none() && !writer.gives_ordered_hashes_pages() && {
-                let fields = self.entries.iter();
-                let lengths = fields.flat_map(|field| [field.name.len(), field.value.len()]);
-                writer.keeps_hash_order((self.entries.len(), self.entries.bytes()), lengths)
-            };
+        let stays_whole = self.entries.location().is_none() && !writer.keeps_records_short() && {
+            let fields = self.entries.iter();
+            let lengths = fields.flat_map(|field| [field.name.len(), field.value.len()]);
+            writer.keeps_hash_order((self.entries.len(), self.entries.bytes()), lengths)
+        };
         if stays_whole || self.entries.pack(writer) {
             let mut whole = BytesMut::with_capacity(self.entries.bytes());
             self.entries.put_whole(&mut whole);

@@ -169,12 +169,6 @@ fn hscan(call: &mut Call<'_>) -> Outcome {
     scan.reply(both.flatten(), next)
 }
 
-/// Finds `NOVALUES` among the options of `HSCAN`. The others have one operand each.
-fn no_values(words: &[Bytes]) -> Option<&'static str> {
-    let mut options = (3..words.len()).step_by(2);
-    (options.any(|index| words.is(index, "NOVALUES"))).then_some("NOVALUES")
-}
-
 pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
     "HSET" -4 [WRITE DENYOOM FAST BATCH] key(W) => hset, "Sets fields";
     "HMSET" -4 [WRITE DENYOOM FAST BATCH] key(W) => hmset, "Sets fields, and replies OK";
@@ -191,6 +185,5 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
     "HINCRBY" 4 [WRITE DENYOOM FAST BATCH] key(RW) => hincrby, "Adds an integer to a field";
     "HINCRBYFLOAT" 4 [WRITE DENYOOM FAST] key(RW) => hincrbyfloat, "Adds a float to a field";
     "HRANDFIELD" -2 [READONLY] key(R) => hrandfield, "Returns random fields";
-    "HSCAN" -3 [READONLY] key(R) => hscan, "Iterates over the fields",
-        new_option: Some(no_values);
+    "HSCAN" -3 [READONLY] key(R) => hscan, "Iterates over the fields";
 };

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use mds_types::Body;
 use mds_types::random::SplitMix64;
-use mds_types::{Body, FeatureLevel};
 
 use crate::tests::{Bench, NOW_MS, check, check_on, show, split};
 use crate::{Elements, Events, Expiry, FieldTimes, Found, Reply, WorkingSet, elements};
@@ -136,29 +136,6 @@ fn other_commands_and_http_do_not_see_expired_fields() {
     check_on(&mut bench, "HDEL h b -> 1\nEXISTS h -> 0");
     bench.passed_ms = 9;
     check_on(&mut bench, "TYPE moved -> none");
-}
-
-#[test]
-fn a_cluster_below_the_level_stores_no_expiry() {
-    let mut bench = Bench::default();
-    bench.ask("HSETEX h EX 9 FIELDS 1 a 1");
-    let Reply::Bulk(dump) = bench.run(&split("DUMP h")) else {
-        panic!("no dump");
-    };
-    bench.level = Some(FeatureLevel(7));
-    let mut commands = vec![[&split("RESTORE new 0")[..], &[dump]].concat()];
-    commands.extend(
-        [
-            "HSETEX new EX 9 FIELDS 1 a 1",
-            "HEXPIRE h 9 FIELDS 1 a",
-            "HSCAN h 0 COUNT 5 NOVALUES",
-        ]
-        .map(split),
-    );
-    for command in commands {
-        let reply = show(&bench.run(&command));
-        assert!(reply.contains("needs feature level 8"), "{reply}");
-    }
 }
 
 #[test]
@@ -355,22 +332,6 @@ fn a_writer_purges_more_fields_than_it_adds() {
         bench.ask(&format!("HSETEX h PX 50 FIELDS 1 new-{number} v"));
     }
     assert_eq!(bench.first_ms(), Some(NOW_MS + 59));
-}
-
-#[test]
-fn below_level_9_few_large_values_stay_in_one_record_if_they_fit() {
-    let mut bench = Bench::default();
-    bench.level = Some(mds_types::FeatureLevel::REDIS_7_4);
-    let large = "x".repeat(400_000);
-    for (command, trees) in [
-        (format!("HSET h a {large} b {large}"), 0),
-        ("HEXPIRE h 9 FIELDS 1 a".to_owned(), 0),
-        (format!("HSET h c {large}"), 2),
-    ] {
-        bench.ask(&command);
-        assert_eq!(bench.trees_of("h"), trees);
-        assert!(bench.record_of("h").len() <= 1 << 20);
-    }
 }
 
 #[test]

@@ -10,7 +10,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::{Body, Collection};
 
-/// The first byte of such a record. It needs [`mds_types::FeatureLevel::REDIS_7_4`].
+/// The first byte of such a record.
 const FORMAT: u8 = 2;
 
 /// When the parts of a hash expire.

@@ -4,7 +4,6 @@
 //! `HSETEX` and `HGETDEL` have those of Redis 8. `HSETEX` also takes Valkey's `NX` and `XX`.
 
 use bytes::Bytes;
-use mds_types::FeatureLevel;
 
 use super::Hash;
 use crate::call::{Call, Outcome, flag};
@@ -246,8 +245,6 @@ impl<'a> Options<'a> {
                     return Err("ERR Only one of FXX or FNX arguments can be specified".into());
                 }
             } else if is_set && (call.is(index, "XX") || call.is(index, "NX")) {
-                call.db
-                    .require(FeatureLevel::HSETEX_CONDITIONS, "HSETEX with NX or XX")?;
                 if key_must_exist.replace(call.is(index, "XX")).is_some() {
                     return Err("ERR Only one of NX or XX arguments can be specified".into());
                 }
@@ -318,31 +315,29 @@ fn hsetex(call: &mut Call<'_>) -> Outcome {
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
     "HEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W) => |call| expire_in_unit(call, Unit::InSeconds),
-        "Sets the time to live of fields, in seconds", level: FeatureLevel::REDIS_7_4;
+        "Sets the time to live of fields, in seconds";
     "HPEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W)
         => |call| expire_in_unit(call, Unit::InMilliseconds),
-        "Sets the time to live of fields, in milliseconds", level: FeatureLevel::REDIS_7_4;
+        "Sets the time to live of fields, in milliseconds";
     "HEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W) => |call| expire_in_unit(call, Unit::AtSecond),
-        "Sets the expiry of fields as a Unix time in seconds", level: FeatureLevel::REDIS_7_4;
+        "Sets the expiry of fields as a Unix time in seconds";
     "HPEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W)
         => |call| expire_in_unit(call, Unit::AtMillisecond),
-        "Sets the expiry of fields as a Unix time in milliseconds", level: FeatureLevel::REDIS_7_4;
+        "Sets the expiry of fields as a Unix time in milliseconds";
     "HPERSIST" -5 [WRITE FAST BATCH] key(W) => hpersist,
-        "Removes the expiry of fields", level: FeatureLevel::REDIS_7_4;
+        "Removes the expiry of fields";
     "HTTL" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::InSeconds),
-        "Returns the time to live of fields, in seconds", level: FeatureLevel::REDIS_7_4;
+        "Returns the time to live of fields, in seconds";
     "HPTTL" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::InMilliseconds),
-        "Returns the time to live of fields, in milliseconds", level: FeatureLevel::REDIS_7_4;
+        "Returns the time to live of fields, in milliseconds";
     "HEXPIRETIME" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::AtSecond),
-        "Returns the expiry of fields as a Unix time in seconds", level: FeatureLevel::REDIS_7_4;
+        "Returns the expiry of fields as a Unix time in seconds";
     "HPEXPIRETIME" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::AtMillisecond),
-        "Returns the expiry of fields as a Unix time in milliseconds",
-        level: FeatureLevel::REDIS_7_4;
+        "Returns the expiry of fields as a Unix time in milliseconds";
     "HGETDEL" -5 [WRITE FAST BATCH] key(RW) => hgetdel,
-        "Returns the values of fields, and removes them", level: FeatureLevel::REDIS_7_4;
+        "Returns the values of fields, and removes them";
     "HGETEX" -5 [WRITE FAST BATCH] key(RW) => hgetex,
-        "Returns the values of fields, and sets or removes their expiry",
-        level: FeatureLevel::REDIS_7_4;
+        "Returns the values of fields, and sets or removes their expiry";
     "HSETEX" -6 [WRITE DENYOOM FAST BATCH] key(W) => hsetex,
-        "Sets fields and their expiry", level: FeatureLevel::REDIS_7_4;
+        "Sets fields and their expiry";
 };

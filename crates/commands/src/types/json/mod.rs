@@ -28,7 +28,7 @@ mod write;
 
 use bytes::Bytes;
 use mds_types::limits::VALUE_BYTES_MAX;
-use mds_types::{Body, Collection, FeatureLevel};
+use mds_types::{Body, Collection};
 
 use self::normalise::normalise;
 use self::outline::Outline;
@@ -158,7 +158,6 @@ impl WorkingSet {
     }
 
     fn checked_json_record(&self, record: Vec<u8>) -> Result<Data, Refusal> {
-        self.require(FeatureLevel::JSON_AND_SEARCH, "a JSON document")?;
         if record.len() > self.bytes_max().min(VALUE_BYTES_MAX) {
             return Err(self.json_too_long());
         }
@@ -261,57 +260,55 @@ fn run(call: &mut Call<'_>, function: fn(&mut JsonCall<'_, '_>) -> Outcome) -> O
     outcome
 }
 
-const LEVEL: FeatureLevel = FeatureLevel::JSON_AND_SEARCH;
-
 pub(crate) const COMMANDS: &[Spec] = commands! { Json:
     "JSON.ARRAPPEND" -4 [WRITE DENYOOM] key(RW) => |call| run(call, edit::append_elements),
-        "Appends values to arrays", level: LEVEL;
+        "Appends values to arrays";
     "JSON.ARRINDEX" -4 [READONLY] key(R) => |call| run(call, read::index_of),
-        "Finds a value in arrays", level: LEVEL;
+        "Finds a value in arrays";
     "JSON.ARRINSERT" -5 [WRITE DENYOOM] key(RW) => |call| run(call, edit::insert_elements),
-        "Inserts values into arrays", level: LEVEL;
+        "Inserts values into arrays";
     "JSON.ARRLEN" -2 [READONLY] key(R) => |call| run(call, read::array_length),
-        "Returns the lengths of arrays", level: LEVEL;
+        "Returns the lengths of arrays";
     "JSON.ARRPOP" -2 [WRITE] key(RW) => |call| run(call, edit::pop),
-        "Removes and returns an element of arrays", level: LEVEL;
+        "Removes and returns an element of arrays";
     "JSON.ARRTRIM" 5 [WRITE] key(RW) => |call| run(call, edit::trim),
-        "Keeps a range of the elements of arrays", level: LEVEL;
+        "Keeps a range of the elements of arrays";
     "JSON.CLEAR" -2 [WRITE] key(RW) => |call| run(call, edit::clear),
-        "Empties arrays and objects, and sets numbers to zero", level: LEVEL;
+        "Empties arrays and objects, and sets numbers to zero";
     "JSON.DEBUG" -2 [READONLY] second(R) => |call| run(call, read::debug),
-        "With MEMORY, returns the stored bytes of values", level: LEVEL;
+        "With MEMORY, returns the stored bytes of values";
     "JSON.DEL" -2 [WRITE] key(RW) => |call| run(call, write::delete),
-        "Deletes values", level: LEVEL;
+        "Deletes values";
     "JSON.FORGET" -2 [WRITE] key(RW) => |call| run(call, write::delete),
-        "Deletes values", level: LEVEL;
+        "Deletes values";
     "JSON.GET" -2 [READONLY] key(R) => |call| run(call, read::get),
-        "Returns the values at one or more paths", level: LEVEL;
+        "Returns the values at one or more paths";
     "JSON.MERGE" 4 [WRITE DENYOOM] key(RW) => |call| run(call, write::merge),
-        "Applies a merge patch", level: LEVEL;
+        "Applies a merge patch";
     "JSON.MGET" -3 [READONLY] range(1, -2, 1, R, R) => |call| run(call, read::get_many),
-        "Returns the values at a path of several documents", level: LEVEL;
+        "Returns the values at a path of several documents";
     "JSON.MSET" -4 [WRITE DENYOOM] range(1, -1, 3, RW, RW) => |call| run(call, write::set_many),
-        "Sets values in several documents atomically", level: LEVEL;
+        "Sets values in several documents atomically";
     "JSON.NUMINCRBY" 4 [WRITE] key(RW) => |call| run(call, edit::add),
-        "Adds to numbers", level: LEVEL;
+        "Adds to numbers";
     "JSON.NUMMULTBY" 4 [WRITE] key(RW) => |call| run(call, edit::multiply),
-        "Multiplies numbers", level: LEVEL;
+        "Multiplies numbers";
     "JSON.NUMPOWBY" 4 [WRITE] key(RW) => |call| run(call, edit::raise),
-        "Raises numbers to a power", level: LEVEL;
+        "Raises numbers to a power";
     "JSON.OBJKEYS" -2 [READONLY] key(R) => |call| run(call, read::object_keys),
-        "Returns the names in objects", level: LEVEL;
+        "Returns the names in objects";
     "JSON.OBJLEN" -2 [READONLY] key(R) => |call| run(call, read::object_length),
-        "Returns the sizes of objects", level: LEVEL;
+        "Returns the sizes of objects";
     "JSON.RESP" -2 [READONLY] key(R) => |call| run(call, read::resp),
-        "Returns values as nested replies", level: LEVEL;
+        "Returns values as nested replies";
     "JSON.SET" -4 [WRITE DENYOOM] key(RW) => |call| run(call, write::set),
-        "Sets a document, or values in it", level: LEVEL;
+        "Sets a document, or values in it";
     "JSON.STRAPPEND" -3 [WRITE DENYOOM] key(RW) => |call| run(call, edit::append_text),
-        "Appends to strings", level: LEVEL;
+        "Appends to strings";
     "JSON.STRLEN" -2 [READONLY] key(R) => |call| run(call, read::string_length),
-        "Returns the lengths of strings", level: LEVEL;
+        "Returns the lengths of strings";
     "JSON.TOGGLE" 3 [WRITE] key(RW) => |call| run(call, edit::toggle),
-        "Negates booleans", level: LEVEL;
+        "Negates booleans";
     "JSON.TYPE" -2 [READONLY] key(R) => |call| run(call, read::type_of),
-        "Returns the types of values", level: LEVEL;
+        "Returns the types of values";
 };

@@ -1,7 +1,7 @@
 //! The consumers of a group, sorted by name.
 //!
 //! A few are stored in the stream's record. Many have a tree of their own, so that a delivery to
-//! one of them does not rewrite all. That needs feature level 9.
+//! one of them does not rewrite all.
 //!
 //! ```text
 //! few        how many | consumer ...

@@ -178,8 +178,6 @@ fn xackdel(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
-    "XDELEX" -5 [WRITE FAST] key(W) => xdelex, "Deletes entries, with regard to consumer groups",
-        level: FeatureLevel::REDIS_7_4;
-    "XACKDEL" -6 [WRITE FAST] key(W) => xackdel, "Acknowledges entries and deletes them",
-        level: FeatureLevel::REDIS_7_4;
+    "XDELEX" -5 [WRITE FAST] key(W) => xdelex, "Deletes entries, with regard to consumer groups";
+    "XACKDEL" -6 [WRITE FAST] key(W) => xackdel, "Acknowledges entries and deletes them";
 };

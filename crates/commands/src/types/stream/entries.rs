@@ -40,8 +40,6 @@ struct Options {
     makes_no_stream: bool,
     /// The producer of `IDMP` or `IDMPAUTO`, and the IID of the former.
     producer: Option<(Bytes, Option<Bytes>)>,
-    /// The name of an option that came after Redis 7.2.
-    new_option: Option<&'static str>,
     /// The position of the next argument.
     at: usize,
 }
@@ -76,7 +74,8 @@ pub(super) fn bound(word: &[u8], is_end: bool) -> Result<Id, Refusal> {
 
 fn options(words: &[Bytes], is_add: bool) -> Result<Options, Refusal> {
     let (mut keep, mut limit, mut is_rough, mut makes_no_stream) = (None, None, false, false);
-    let (mut references, mut producer, mut new_option) = (None, None, None);
+    let mut references = None;
+    let mut producer = None;
     let mut at = 2;
     while at < words.len() {
         let more = words.len() - 1 - at;
@@ -110,8 +109,8 @@ fn options(words: &[Bytes], is_add: bool) -> Result<Options, Refusal> {
         } else if is_add && words.is(at, "NOMKSTREAM") {
             makes_no_stream = true;
             at += 1;
-        } else if let (Some((name, option)), None) = (References::option(words, at), references) {
-            (references, new_option) = (Some(option), Some(name));
+        } else if let (Some((_, option)), None) = (References::option(words, at), references) {
+            references = Some(option);
             at += 1;
         } else if is_add
             && (more > 0 && words.is(at, "IDMPAUTO") || more > 1 && words.is(at, "IDMP"))
@@ -130,7 +129,7 @@ fn options(words: &[Bytes], is_add: bool) -> Result<Options, Refusal> {
                 return Err("ERR syntax error, IDMP requires a non-empty idempotent ID".into());
             }
             let length = 2 + usize::from(iid.is_some());
-            (producer, new_option) = (Some((words[at + 1].clone(), iid)), Some(name));
+            producer = Some((words[at + 1].clone(), iid));
             at += length;
         } else if is_add {
             id(words[at].strip_suffix(b"-*").unwrap_or(&words[at]))?;
@@ -174,13 +173,8 @@ fn options(words: &[Bytes], is_add: bool) -> Result<Options, Refusal> {
         trim,
         makes_no_stream,
         producer,
-        new_option,
         at,
     })
-}
-
-fn new_option(words: &[Bytes]) -> Option<&'static str> {
-    options(words, words.is(0, "XADD")).ok()?.new_option
 }
 
 impl Stream {
@@ -481,16 +475,6 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
     Ok(reading)
 }
 
-/// The option of `XREAD` or `XREADGROUP` that came after Redis 7.2.
-pub(super) fn new_read_option(words: &[Bytes]) -> Option<&'static str> {
-    if XREAD.operands_of(words, &["CLAIM"]).next().is_some() {
-        return Some("CLAIM");
-    }
-    let rest = &words[XREAD.operands_of(words, &["STREAMS"]).next()?..];
-    let mut ids = rest[rest.len() / 2..].iter();
-    ids.any(|id| id == "+").then_some("with the ID +")
-}
-
 /// The entries by key, or nil if there are none.
 pub(super) fn read_reply(read: Vec<(Reply, Reply)>) -> Reply {
     match read.is_empty() {
@@ -537,15 +521,12 @@ fn xread(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
-    "XADD" -5 [WRITE DENYOOM FAST BATCH] key(W) => xadd, "Appends an entry",
-        new_option: Some(new_option);
-    "XTRIM" -4 [WRITE] key(W) => xtrim, "Removes the oldest entries",
-        new_option: Some(new_option);
+    "XADD" -5 [WRITE DENYOOM FAST BATCH] key(W) => xadd, "Appends an entry";
+    "XTRIM" -4 [WRITE] key(W) => xtrim, "Removes the oldest entries";
     "XLEN" 2 [READONLY FAST] key(META) => xlen, "Counts the entries";
     "XRANGE" -4 [READONLY] key(R) => xrange, "Returns the entries between two IDs";
     "XREVRANGE" -4 [READONLY] key(R) => xrevrange, "Returns a range of entries, newest first";
     "XDEL" -3 [WRITE FAST] key(W) => xdel, "Deletes entries";
     "XSETID" -3 [WRITE DENYOOM FAST] key(W) => xsetid, "Sets the last ID";
-    "XREAD" -4 [READONLY BLOCKING] STREAMS => xread, "Returns the entries after an ID, or blocks",
-        new_option: Some(new_read_option);
+    "XREAD" -4 [READONLY BLOCKING] STREAMS => xread, "Returns the entries after an ID, or blocks";
 };

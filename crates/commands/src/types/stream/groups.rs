@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::entries::{bound, id, ids, new_read_option, read_reply, reading};
+use super::entries::{bound, id, ids, read_reply, reading};
 use super::release::{claim_idle, with_history};
 use super::{Group, Id, Pending, Stream, entry_reply};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
@@ -592,7 +592,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
     "XGROUP" -2 [] NO_KEYS => xgroup, "Manages consumer groups", subcommands: XGROUP;
     "XREADGROUP" -7 [WRITE BLOCKING] STREAMS => xreadgroup,
-        "Delivers entries to a consumer of a group, or blocks", new_option: Some(new_read_option);
+        "Delivers entries to a consumer of a group, or blocks";
     "XACK" -4 [WRITE FAST] key(W) => xack, "Acknowledges entries";
     "XPENDING" -3 [READONLY] key(R) => xpending, "Lists the unacknowledged entries";
     "XCLAIM" -6 [WRITE FAST] key(W) => xclaim, "Gives pending entries to another consumer";

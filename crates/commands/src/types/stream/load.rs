@@ -90,6 +90,5 @@ fn apply(stream: &mut Stream, what: &[u8], arguments: &[Bytes]) -> Option<()> {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
-    "MDS.XLOAD" -3 [WRITE DENYOOM INTERNAL] key(W) => xload, "Sets a part of a stream's state",
-        level: FeatureLevel::LOADING;
+    "MDS.XLOAD" -3 [WRITE DENYOOM INTERNAL] key(W) => xload, "Sets a part of a stream's state";
 };

@@ -30,7 +30,6 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use mds_types::FeatureLevel;
 
 use self::consumers::{Consumer, Consumers};
 use self::pending::{Pending, PendingList};
@@ -321,14 +320,14 @@ impl Stream {
         for Group { pending, .. } in self.groups.values_mut() {
             let own = pending.locations().count();
             let room = TREES_MAX.saturating_sub(locations) + own;
-            if own > 0 || writer.level >= FeatureLevel::PENDING_PAGES && room >= 2 {
+            if own > 0 || room >= 2 {
                 pending.pack(writer, room);
                 locations = locations - own + pending.locations().count();
             }
         }
         for Group { consumers, .. } in self.groups.values_mut() {
             let own = usize::from(consumers.location().is_some());
-            if own > 0 || writer.level >= FeatureLevel::PAGED_STRINGS && locations < TREES_MAX {
+            if own > 0 || locations < TREES_MAX {
                 consumers.pack(writer);
                 locations = locations - own + usize::from(consumers.location().is_some());
             }
@@ -341,7 +340,7 @@ impl Stream {
         self.entries.is_short_of_pages() || lists.any(PendingList::is_short_of_pages)
     }
 
-    /// Whether it has state that Redis 7 and nodes below feature level 8 do not know.
+    /// Whether it has state that Redis 7 does not know.
     pub(crate) fn has_new_state(&self) -> bool {
         let mut groups = self.groups.values();
         self.producers.is_some() || groups.any(|group| group.pending.count_of(None) > 0)

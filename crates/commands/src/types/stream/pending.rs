@@ -14,7 +14,7 @@
 //!
 //! An entry that `XNACK` has released has no consumer. Among few, its place is the number of
 //! consumers; in pages, its name is empty and its time has the highest bit set. A list gets the
-//! tree by time when `XNACK` or `XREADGROUP CLAIM` first needs it. Both need feature level 8.
+//! tree by time when `XNACK` or `XREADGROUP CLAIM` first needs it.
 //!
 //! **Invariant**: all trees of a list hold the same ids, with the same consumers and times.
 

@@ -16,7 +16,7 @@
 //! 1. An IID has all three of its entries, or none.
 //! 2. It expires by the time in its entry's ID. From then on it counts as absent, and later calls
 //!    of `XADD` remove it.
-//! 3. A stream has this state only once a command of feature level 8 has needed it.
+//! 3. A stream has this state only once a command has needed it.
 
 use std::collections::BTreeMap;
 
@@ -340,8 +340,7 @@ fn xidmprecord(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
-    "XCFGSET" -2 [WRITE FAST] key(W) => xcfgset, "Sets how long idempotent IDs are remembered",
-        level: FeatureLevel::REDIS_7_4;
+    "XCFGSET" -2 [WRITE FAST] key(W) => xcfgset, "Sets how long idempotent IDs are remembered";
     "XIDMPRECORD" 5 [WRITE DENYOOM FAST] key(W) => xidmprecord,
-        "Records the idempotent ID of an existing entry", level: FeatureLevel::REDIS_7_4;
+        "Records the idempotent ID of an existing entry";
 };

@@ -129,6 +129,5 @@ fn xnack(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Stream:
-    "XNACK" -7 [WRITE FAST] key(W) => xnack, "Releases pending entries for other consumers",
-        level: FeatureLevel::REDIS_7_4;
+    "XNACK" -7 [WRITE FAST] key(W) => xnack, "Releases pending entries for other consumers";
 };

@@ -146,15 +146,6 @@ impl Operation {
     }
 }
 
-fn new_operation(words: &[Bytes]) -> Option<&'static str> {
-    let (name, operation) = Operation::of(words)?;
-    (operation.needs_two() || operation == Operation::One).then_some(name)
-}
-
-fn start_without_end(words: &[Bytes]) -> Option<&'static str> {
-    (words.len() == 3).then_some("without an end")
-}
-
 fn bitop(call: &mut Call<'_>) -> Outcome {
     let (name, operation) = Operation::of(call.words).ok_or(SYNTAX_ERROR)?;
     if operation == Operation::Not && call.len() != 4 {
@@ -297,9 +288,8 @@ pub(super) fn position(bytes: &[u8], bit: bool, (first, last): (usize, usize)) -
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap:
     "SETBIT" 4 [WRITE DENYOOM] key(RW) => setbit, "Sets or clears a bit";
     "GETBIT" 3 [READONLY FAST] key(R) => getbit, "Returns a bit";
-    "BITCOUNT" -2 [READONLY] key(R) => bitcount, "Counts the bits that are set",
-        new_option: Some(start_without_end);
+    "BITCOUNT" -2 [READONLY] key(R) => bitcount, "Counts the bits that are set";
     "BITPOS" -3 [READONLY] key(R) => bitpos, "Finds the first set or clear bit";
     "BITOP" -4 [WRITE DENYOOM] range(2, -1, 1, W, R) => bitop,
-        "Stores a bitwise operation on values", new_option: Some(new_operation);
+        "Stores a bitwise operation on values";
 };

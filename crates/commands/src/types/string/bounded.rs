@@ -210,5 +210,5 @@ fn increx(call: &mut Call<'_>) -> Outcome {
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String:
     "INCREX" -2 [WRITE DENYOOM FAST BATCH] key(RW) => increx,
-        "Adds to a number within bounds, and sets its expiry", level: FeatureLevel::REDIS_7_4;
+        "Adds to a number within bounds, and sets its expiry";
 };

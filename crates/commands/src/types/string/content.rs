@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use mds_types::Collection;
 use mds_types::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
-use mds_types::{Collection, FeatureLevel};
 
 use super::paged::{PagedString, overwrite};
 use super::{bits, padded};
@@ -119,7 +119,7 @@ impl WorkingSet {
     /// The length that a string may reach by changes of its parts. A value limit that an
     /// administrator has lowered holds for paged strings too.
     pub(super) fn string_bytes_max(&self) -> usize {
-        match self.has_paged_strings() && self.bytes_max() >= VALUE_BYTES_MAX {
+        match self.bytes_max() >= VALUE_BYTES_MAX {
             true => STRING_BYTES_MAX,
             false => self.bytes_max(),
         }
@@ -133,10 +133,6 @@ impl WorkingSet {
             STRING_BYTES_MAX => Err(why.into()),
             _ => Err(self.over_limit(why)),
         }
-    }
-
-    pub(crate) fn has_paged_strings(&self) -> bool {
-        self.level() >= FeatureLevel::PAGED_STRINGS
     }
 
     /// The string in pages that suit changes of its parts.
@@ -187,7 +183,7 @@ impl Call<'_> {
         let (may_have_pages, moved) = match &old {
             Content::Plain(bytes) => {
                 let is_long = length > self.db.sizes().whole_bytes_max;
-                (is_long && self.db.has_paged_strings(), bytes.len() + added)
+                (is_long, bytes.len() + added)
             }
             Content::Paged(string) if self.db.is_patchable(string) => (true, added),
             Content::Paged(string) => (true, string.len() + added),

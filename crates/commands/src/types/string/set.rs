@@ -241,6 +241,5 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String:
         handler: Handler::Set, set: Some(parse_psetex);
     "SETNX" 3 [WRITE DENYOOM FAST] key(W) => setnx, "Sets a key if it does not exist";
     "GETSET" 3 [WRITE DENYOOM FAST] key(RW) => getset, "Sets a key and returns its old value";
-    "MSETEX" -4 [WRITE DENYOOM] PAIRS => msetex, "Sets keys with a common condition and expiry",
-        level: FeatureLevel::REDIS_7_4;
+    "MSETEX" -4 [WRITE DENYOOM] PAIRS => msetex, "Sets keys with a common condition and expiry";
 };

@@ -1,7 +1,5 @@
 //! Unions, intersections and differences of sorted sets. A member of a plain set has the score 1.
 
-use bytes::Bytes;
-
 use super::{Index, SortedSet, shown};
 use crate::Args;
 use crate::args::SYNTAX_ERROR;
@@ -154,13 +152,6 @@ fn weighted_intersection(
     })
 }
 
-fn aggregate_count(words: &[Bytes]) -> Option<&'static str> {
-    let last_key = crate::lookup(words)?.keys.of(words).last()?;
-    let mut options = last_key + 1..words.len();
-    let is_used = options.any(|at| words.is(at, "AGGREGATE") && words.is(at + 1, "COUNT"));
-    is_used.then_some("AGGREGATE COUNT")
-}
-
 fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
     let (result, with_scores) = combined(call, operation, 1)?;
     Ok(shown(result.entries().cloned(), with_scores))
@@ -182,19 +173,16 @@ fn zintercard(call: &mut Call<'_>) -> Outcome {
 
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
     "ZUNION" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Union),
-        "Returns the union of sorted sets",
-        new_option: Some(aggregate_count);
+        "Returns the union of sorted sets";
     "ZINTER" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Intersection),
-        "Returns the intersection of sorted sets",
-        new_option: Some(aggregate_count);
+        "Returns the intersection of sorted sets";
     "ZDIFF" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Difference),
         "Returns the difference of sorted sets";
     "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
-        => |call| store(call, Operation::Union, "zunionstore"), "Stores the union of sorted sets",
-        new_option: Some(aggregate_count);
+        => |call| store(call, Operation::Union, "zunionstore"), "Stores the union of sorted sets";
     "ZINTERSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
         => |call| store(call, Operation::Intersection, "zinterstore"),
-        "Stores the intersection of sorted sets", new_option: Some(aggregate_count);
+        "Stores the intersection of sorted sets";
     "ZDIFFSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
         => |call| store(call, Operation::Difference, "zdiffstore"),
         "Stores the difference of sorted sets";

@@ -634,10 +634,6 @@ fn without_noscores(words: &[Bytes]) -> Vec<Bytes> {
     kept.map(|at| words[at].clone()).collect()
 }
 
-fn noscores(words: &[Bytes]) -> Option<&'static str> {
-    (without_noscores(words).len() < words.len()).then_some("NOSCORES")
-}
-
 fn zscan(call: &mut Call<'_>) -> Outcome {
     let words = without_noscores(call.words);
     let has_scores = words.len() == call.len();
@@ -692,6 +688,5 @@ pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
     "BZMPOP" -5 [WRITE BLOCKING] counted(2, RW) => zmpop,
         "Pops members from the first non-empty sorted set, or blocks";
     "ZRANDMEMBER" -2 [READONLY] key(R) => zrandmember, "Returns random members";
-    "ZSCAN" -3 [READONLY] key(R) => zscan, "Iterates over the members",
-        new_option: Some(noscores);
+    "ZSCAN" -3 [READONLY] key(R) => zscan, "Iterates over the members";
 };

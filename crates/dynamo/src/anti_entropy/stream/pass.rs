@@ -3,7 +3,7 @@
 //! **Invariants**
 //!
 //! 1. Pages are merged in order, one at a time. Any failure ends the pass with all its pages.
-//! 2. Requests run ahead only while the source says that it continues. Older releases never do.
+//! 2. Requests run ahead only while the source says that it continues.
 //! 3. The pages of all passes fit their source's window and the memory budget, except that
 //!    [`PASSES_MIN`] passes may always have one page each.
 //! 4. A client's write waits behind less than two large pages.
@@ -18,7 +18,7 @@ use super::copy::Span;
 use super::cursors::REQUESTS_MAX;
 use super::page::Page;
 use super::window::{PAGE_GROWTH_MAX, Sent};
-use super::{StreamOp, Streams, is_bulk, is_whole, may_stream, other_replicas};
+use super::{StreamOp, Streams, is_whole, may_stream, other_replicas};
 use crate::CoreConfig;
 use crate::anti_entropy::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp};
 use crate::store_io::{LedgerOrder, ROWS_JOINED_MAX};
@@ -197,7 +197,7 @@ impl AntiEntropy {
             hlc: round.hlc.0,
             node: round.node.0,
         });
-        let mut request = Stream {
+        let request = Stream {
             id,
             topology: cx.rings.version().0,
             partition: u32::from(partition.0),
@@ -208,13 +208,11 @@ impl AntiEntropy {
             taken: taken.collect(),
             newer_than: if pass.span.skips_settled { begun_at } else { 0 },
             fence: streams.fences.of(partition).0,
+            page_bytes: share.window as u32,
+            reserved_bytes: share.memory as u32,
+            wants_size: pass.request_count.is_multiple_of(SIZE_EVERY_REQUESTS),
             ..Stream::default()
         };
-        if is_bulk(cx) {
-            request.page_bytes = share.window as u32;
-            request.reserved_bytes = share.memory as u32;
-            request.wants_size = pass.request_count.is_multiple_of(SIZE_EVERY_REQUESTS);
-        }
         let sent = streams
             .windows
             .entry(source)

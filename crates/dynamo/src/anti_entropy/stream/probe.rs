@@ -4,7 +4,7 @@ use mds_protocol::verification::chain;
 use mds_storage::store::{BUCKET_COUNT, Leaves, Settlement};
 use mds_types::{Epoch, NodeId, PartitionId};
 
-use super::{StreamOp, is_bulk, is_left_by_all, sources};
+use super::{StreamOp, is_left_by_all, sources};
 use crate::anti_entropy::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp};
 use crate::store_io::LedgerOrder;
 use crate::sync_io::root_of;
@@ -53,7 +53,7 @@ impl AntiEntropy {
             topology: cx.rings.version().0,
             partition: u32::from(partition.0),
             is_probe: true,
-            wants_size: is_bulk(cx),
+            wants_size: true,
             ..Stream::default()
         });
         for source in sources {

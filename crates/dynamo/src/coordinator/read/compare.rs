@@ -44,7 +44,7 @@ impl Core {
         reading: Reading,
     ) {
         let is_undecided = reading.is_pending || reading.is_tied;
-        if is_undecided && self.leave_to_sequencer(hooks, now, id, reading.is_pending) {
+        if is_undecided && self.leave_to_sequencer(hooks, now, id) {
             return;
         }
         let time_us = self.time.stamping_us(now);

@@ -241,7 +241,7 @@ impl Core {
             return self.read_again(hooks, now, id, first);
         }
         // A replica that lags in a database takes no write-back of later batches.
-        if !self.leave_to_sequencer(hooks, now, id, false) {
+        if !self.leave_to_sequencer(hooks, now, id) {
             self.end_read(hooks, now, id, Err(unavailable(short)));
         }
     }
@@ -289,20 +289,14 @@ impl Core {
 
     /// Ends a read whose newest record is from before a flush.
     pub(super) fn answer_flushed(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
-        if !self.leave_to_sequencer(hooks, now, id, true) {
+        if !self.leave_to_sequencer(hooks, now, id) {
             self.end_read(hooks, now, id, Ok(visible(None, now)));
         }
     }
 
     /// Leaves a read to the sequencer of its key's database, because a batch or a write intent
     /// concerns the key. False if there is none, or if a weak read could not reach it.
-    pub(super) fn leave_to_sequencer(
-        &mut self,
-        hooks: &mut dyn Hooks,
-        now: Now,
-        id: u64,
-        is_pending: bool,
-    ) -> bool {
+    pub(super) fn leave_to_sequencer(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) -> bool {
         let Some(Pending::Read(op)) = self.pending.get(id) else {
             return false;
         };
@@ -322,7 +316,6 @@ impl Core {
             tag: op.tag,
             started: op.started,
             deadline_ns: op.deadline_ns,
-            is_pending,
         };
         let Some(taken) = hooks.take_read(self, now, read) else {
             return false;
@@ -380,7 +373,7 @@ impl Core {
 
     /// Puts a read behind the commands that are running on its key.
     pub(super) fn follow_renewals(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
-        if self.leave_to_sequencer(hooks, now, id, false) {
+        if self.leave_to_sequencer(hooks, now, id) {
             return;
         }
         let Some(Pending::Read(mut op)) = self.pending.remove(id) else {

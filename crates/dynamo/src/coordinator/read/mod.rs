@@ -18,7 +18,7 @@ mod repair;
 
 use bytes::Bytes;
 use mds_protocol::quorum::{ReadQuorum, ReplicaSet, Shortfall, check_quorum};
-use mds_types::{FeatureLevel, TopologyVersion};
+use mds_types::TopologyVersion;
 
 use self::ask::Offered;
 use self::exceptions::Exceptions;
@@ -222,7 +222,7 @@ impl Core {
             offered: None,
             repairing: None,
             times_read: 1,
-            is_strict: self.view.level >= FeatureLevel::VOTES
+            is_strict: self.config.has_paxos
                 && self.rings.is_majority(|config| reading.r(config))
                 && self.rings.is_majority(|config| reading.write_back(config)),
             exceptions: Exceptions::default(),

@@ -8,7 +8,6 @@ use mds_storage::store::Dead;
 use mds_types::database::database_of;
 
 use super::{Collector, Context, IN_FLIGHT_MAX, Kind, ROUND_KEYS_MAX};
-use crate::sequencer::sequenced;
 
 /// The keys that wait here, at most. The next scrub finds the others again.
 const KEYS_MAX: usize = 4_096;
@@ -28,7 +27,7 @@ impl Collector {
     pub(super) fn delete_uncollected(&mut self, cx: &mut Context<'_>, by_ms: u64) {
         let overdue_by_ms = by_ms.saturating_sub(SCANS_AWAITED * cx.gc.scan_interval_ms);
         self.uncollected.retain(|found| {
-            found.expired_at_ms <= Some(overdue_by_ms) && sequenced(cx.view, &found.key).is_some()
+            found.expired_at_ms <= Some(overdue_by_ms) && database_of(&found.key).is_some()
         });
         while let Some(first) = self.uncollected.first()
             && self.room(cx, Kind::Expired) > 0

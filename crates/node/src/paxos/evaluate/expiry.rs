@@ -1,12 +1,10 @@
 //! An expired key is deleted only if all of its replicas hold the expired record.
 //!
 //! A majority is not enough: a newer value may have been acknowledged by one replica alone (`w=1`),
-//! and the tombstone would replace it. Databases with a memory limit are exempt, because any of
-//! their keys may be evicted. So are databases with a sequencer, whose writes all reach a majority.
+//! and the tombstone would replace it. Databases are exempt, because all their writes reach a
+//! majority.
 
-use mds_cluster::ClusterView;
 use mds_protocol::quorum::Outcome;
-use mds_types::FeatureLevel;
 use mds_types::database::{client_key, database_of};
 
 use super::{Context, Maintenance, Operation, Program, Queued, Round};
@@ -14,9 +12,8 @@ use crate::paxos::round::Phase;
 use crate::paxos::{Output, Proposer};
 
 /// Whether an expired key may be deleted without all of its replicas.
-pub(crate) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
-    let is_sequenced = view.level >= FeatureLevel::SEQUENCER;
-    database_of(key).is_some_and(|database| is_sequenced || view.bounds.contains_key(&database))
+pub(crate) fn is_evictable(key: &[u8]) -> bool {
+    database_of(key).is_some()
 }
 
 impl Proposer {
@@ -36,7 +33,7 @@ impl Proposer {
         };
         let quorum = &preparing.quorums[0];
         if !round.commands.iter().any(is_expiry)
-            || is_evictable(cx.view, &round.keys[0])
+            || is_evictable(&round.keys[0])
             || quorum.outcome() != Outcome::Met
         {
             return true;

@@ -24,7 +24,7 @@ use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Allowance, Effects, Environment, Execution};
 use mds_types::database::client_key;
 use mds_types::slot::slot_of;
-use mds_types::{Body, FeatureLevel, Record, Version, planted};
+use mds_types::{Body, Record, Version, planted};
 
 use super::decide::Decision;
 use super::recover::Earlier;
@@ -158,10 +158,6 @@ fn environment_of(cx: &Context<'_>, round: &Round) -> Environment {
 
 /// What commands on the slot of a key see now. The caller has to set the name of new trees.
 pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> Environment {
-    let mut sizes = cx.layers.collections;
-    if cx.view.level < FeatureLevel::LATE_CHANGES {
-        sizes.late_bytes_max = 0;
-    }
     let is_short_of_space = cx.disks.is_any_low() && {
         let acceptors = cx.acceptors(key);
         let needs = || cx.rings.result_needs(&acceptors, write_quorum);
@@ -173,8 +169,7 @@ pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> 
         value_bytes_max: cx.config.value_bytes_max,
         element_bytes_max: None,
         seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
-        sizes,
-        level: cx.view.level,
+        sizes: cx.layers.collections,
         // With `expired` events on, every round deletes the expired keys that it finds.
         events: match is_loading(cx.view, key) {
             true => Events::NONE,

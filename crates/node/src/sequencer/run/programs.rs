@@ -9,7 +9,7 @@ use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Maintenance, Program};
 use mds_types::database::PREFIX_BYTES;
 use mds_types::flush::FlushCommand;
-use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::{Body, Collection, Record, Version};
 
 use super::indexes::check_reserved;
@@ -18,7 +18,7 @@ use crate::api::RequestError;
 use crate::loading::closed;
 use crate::memory::LARGE_BYTES;
 use crate::paxos::{DAMAGED, script_bytes};
-use crate::sequencer::limits::{Limits, memory_to_send};
+use crate::sequencer::limits::{REPLY_BYTES_MAX, memory_to_send};
 
 /// A batch is in memory this many times while it is replicated.
 const COPIES: usize = 4;
@@ -338,12 +338,11 @@ impl Run {
             .iter()
             .map(|(done, _)| reply_bytes(&done.reply))
             .sum();
-        let most = Limits::at(self.environment.level);
         let limits = [
             // Separator keys and the names of consumer groups are not cut into pages.
             ("the index of the collection", longest, VALUE_BYTES_MAX),
-            ("what the command writes", written, most.written),
-            ("the reply", answered, most.reply),
+            ("what the command writes", written, COMMAND_BYTES_MAX),
+            ("the reply", answered, REPLY_BYTES_MAX),
         ];
         if let Some((what, bytes, limit)) = limits.into_iter().find(|it| it.1 > it.2) {
             return Err(RequestError::TooLarge { what, bytes, limit });

@@ -17,8 +17,8 @@ use super::writes::Writes;
 use super::{Entry, Overlay, Progress, ReadAhead};
 use crate::loading::covers;
 use crate::sequencer::count::{KeyCount, Step};
+use crate::sequencer::first_batch::has_expired_before;
 use crate::sequencer::overlay::HashedKey;
-use crate::upgrade::first_batch::has_expired_before;
 
 /// The records and bytes that one step of a count reads from the store, at most.
 pub(super) const COUNT_STEP_RECORDS: usize = 1_024;

@@ -6,9 +6,9 @@ use mds_cluster::state::Load;
 use mds_exec::{LoadBatch, Loaded, Program};
 use mds_transfer::wire::{Change, State};
 use mds_transfer::{Cluster, Error, Keyspace, Page, Result, wire};
+use mds_types::Record;
 use mds_types::database::key_in;
 use mds_types::random::SplitMix64;
-use mds_types::{FeatureLevel, Record};
 
 use crate::api::Submit;
 use crate::store_io::StoreQueue;
@@ -75,7 +75,7 @@ impl World {
         for number in (1..=3).filter(|it| Some(*it) != self.stale) {
             let core = &mut self.trio.node(number).core;
             let mut view = ClusterView::clone(core.view());
-            (view.level, view.epoch) = (FeatureLevel::KNOWN, self.epoch);
+            view.epoch = self.epoch;
             view.raft.leader = Some(id(1));
             view.load_prefixes = self
                 .load

@@ -162,7 +162,7 @@ fn a_member_takes_the_region_of_its_setting_only_if_a_change_adds_that_region() 
     };
     for wrong in ["eu", "", "asia"] {
         let mut state = two_regions();
-        state.level = mds_types::FeatureLevel::FIXED_REGIONS;
+        state.level = crate::state::levels::FIXED_REGIONS;
         state.members.get_mut(&NodeId(1)).unwrap().info.region = wrong.to_owned();
         change(&mut state, to("us=2,eu=3"));
         assert_eq!(regions(&state), "us us us eu eu eu");

@@ -25,7 +25,7 @@ fn cluster(nodes: u64, replicas: u8) -> ClusterState {
         members: (1..=nodes).map(member).collect(),
     };
     assert_eq!(state.apply(&born), Response::Done);
-    state.level = FeatureLevel::SELF_REPAIR;
+    state.level = levels::SELF_REPAIR;
     let version = state.topology.version;
     state.acked = (1..=nodes).map(|it| (NodeId(it), version)).collect();
     state
@@ -150,7 +150,7 @@ fn a_report_is_withdrawn_at_level_15_by_the_running_member_and_before_a_grant() 
     report(state, 1, damaged(&[4]));
     report(state, 2, damaged(&[5]));
     assert!(!is_withdrawn(state, 1, 0));
-    state.level = FeatureLevel::COMPRESSED_VALUES;
+    state.level = levels::WITHDRAWN_DAMAGE;
     assert!(!is_withdrawn(state, 1, 7));
     assert!(is_withdrawn(state, 1, 0));
     assert!(is_granted(state, 2, NOW_MS));

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use mds_node::front::Errand;
-use mds_types::{EvictionPolicy, FeatureLevel};
+use mds_types::EvictionPolicy;
 
 use super::{Action, Call, failed};
 use crate::pipeline::action::AfterErrand;
@@ -50,16 +50,13 @@ impl Maxmemory {
         Maxmemory { bytes, policy }
     }
 
-    /// A `volatile` policy evicts nothing until all nodes support it.
-    fn eviction(self, level: FeatureLevel) -> Option<EvictionPolicy> {
-        EvictionPolicy::of_redis(self.policy).filter(|policy| {
-            *policy == EvictionPolicy::AllKeys || level >= FeatureLevel::VOLATILE_EVICTION
-        })
+    fn eviction(self) -> Option<EvictionPolicy> {
+        EvictionPolicy::of_redis(self.policy)
     }
 
     /// The size limit that these values put into force.
-    pub(crate) fn limit(self, level: FeatureLevel) -> Option<(u64, EvictionPolicy)> {
-        let policy = self.eviction(level).filter(|_| self.bytes > 0)?;
+    pub(crate) fn limit(self) -> Option<(u64, EvictionPolicy)> {
+        let policy = self.eviction().filter(|_| self.bytes > 0)?;
         Some((self.bytes, policy))
     }
 }
@@ -70,7 +67,7 @@ pub(crate) fn maxmemory(call: &Call<'_>) -> Maxmemory {
     let chosen = config.maxmemory.get(&database).copied();
     let chosen = chosen.or(database.map(|_| config.settings.maxmemory));
     let chosen = chosen.unwrap_or_default();
-    let eviction = chosen.eviction(call.view.level);
+    let eviction = chosen.eviction();
     match database.and_then(|database| call.view.limit_of(database)) {
         Some((bytes, policy)) if eviction == Some(policy) => Maxmemory::new(bytes, chosen.policy),
         Some((bytes, policy)) => Maxmemory::new(bytes, policy.name()),
@@ -87,8 +84,8 @@ pub(super) fn choose(
 ) -> Result<Option<Action>, Cow<'static, str>> {
     let old = maxmemory(call);
     let new = Maxmemory::new(limit.unwrap_or(old.bytes), policy.unwrap_or(old.policy));
-    let old_limit = old.limit(call.view.level);
-    let new_limit = new.limit(call.view.level);
+    let old_limit = old.limit();
+    let new_limit = new.limit();
     match call.conn.space.database() {
         None if new.bytes > 0 => Err(failed("maxmemory", NEEDS_DATABASE)),
         Some(database) if new_limit != old_limit => {

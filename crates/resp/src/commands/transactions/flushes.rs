@@ -8,7 +8,6 @@
 
 use mds_commands::{Handler, Spec, check_flush};
 use mds_exec::Program;
-use mds_types::FeatureLevel;
 use mds_types::random::SplitMix64;
 
 use super::Queue;
@@ -27,7 +26,7 @@ impl Queue {
     /// Notes the flush that is about to be deferred.
     pub(super) fn note_flush(&mut self, call: &Call<'_>, spec: &Spec) {
         // A deferred command that reads keys has to see those from before the flush.
-        if self.is_cluster || self.looking.is_some() || call.view.level < FeatureLevel::RELOADS {
+        if self.is_cluster || self.looking.is_some() {
             self.flushing = Some(spec.name);
         } else if check_flush(&words_of(call)).is_ok() {
             let selected = self.selected.unwrap_or(call.conn.space);

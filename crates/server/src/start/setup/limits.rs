@@ -7,8 +7,8 @@
 use mds_cluster::ClusterView;
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
+use mds_types::EvictionPolicy;
 use mds_types::database::DATABASE_COUNT;
-use mds_types::{EvictionPolicy, FeatureLevel};
 
 use super::ClusterSetup;
 
@@ -18,10 +18,6 @@ const KEPT: &str = "the cluster keeps the size limits of its databases, which di
 const NOT_TURNED_ON: &str = "maxmemory-policy evicts nothing, because no restart or upgrade \
     turns volatile-lru on: `mydatastore database N --bytes-max SIZE --policy volatile-lru` makes \
     database N evict keys with a TTL";
-
-const NOT_SUPPORTED: &str = "maxmemory-policy evicts nothing below feature level 14: after the \
-    upgrade, `mydatastore database N --bytes-max SIZE --policy volatile-lru` makes database N \
-    evict keys with a TTL";
 
 type Limit = Option<(u64, EvictionPolicy)>;
 
@@ -37,12 +33,11 @@ fn plan(setup: &ClusterSetup, view: &ClusterView, is_founder: bool) -> Plan {
     let Some(bytes_max) = setup.database_bytes_max else {
         return plan;
     };
-    let is_supported = view.level >= FeatureLevel::VOLATILE_EVICTION;
     let if_volatile =
         |limit: Limit| limit.filter(|(_, policy)| *policy == EvictionPolicy::Volatile);
     let wanted = |present: Limit| match bytes_max {
         _ if !setup.is_volatile => bytes_max.zip(Some(EvictionPolicy::AllKeys)),
-        Some(bytes) if is_supported && (is_founder || if_volatile(present).is_some()) => {
+        Some(bytes) if is_founder || if_volatile(present).is_some() => {
             Some((bytes, EvictionPolicy::Volatile))
         }
         _ => if_volatile(present),
@@ -58,12 +53,12 @@ fn plan(setup: &ClusterSetup, view: &ClusterView, is_founder: bool) -> Plan {
     if !plan.changes.is_empty() && !is_founder && !has_always_been_alone {
         plan.changes.clear();
         plan.ignored.push(KEPT);
-    } else if setup.is_volatile && bytes_max.is_some() {
-        if !is_supported {
-            plan.ignored.push(NOT_SUPPORTED);
-        } else if !is_founder && view.volatile_databases.is_empty() {
-            plan.ignored.push(NOT_TURNED_ON);
-        }
+    } else if setup.is_volatile
+        && bytes_max.is_some()
+        && !is_founder
+        && view.volatile_databases.is_empty()
+    {
+        plan.ignored.push(NOT_TURNED_ON);
     }
     plan
 }
@@ -108,7 +103,6 @@ mod tests {
         view.members = (0..members)
             .map(|id| (NodeId(id), member.clone()))
             .collect();
-        view.level = FeatureLevel::KNOWN;
         view
     }
 
@@ -124,7 +118,7 @@ mod tests {
     fn only_a_new_cluster_begins_to_evict_keys_with_a_ttl() {
         let setup = volatile(Some(500));
         for members in [1, 3] {
-            let mut view = cluster(members);
+            let view = cluster(members);
             let all = Vec::from_iter((0..DATABASE_COUNT).map(|database| (database, WANTED)));
             assert_eq!(plan(&setup, &view, true).changes, all);
             let existing = plan(&setup, &view, false);
@@ -132,9 +126,6 @@ mod tests {
                 (existing.changes, existing.ignored),
                 (vec![], vec![NOT_TURNED_ON])
             );
-            view.level = FeatureLevel(13);
-            let held = plan(&setup, &view, true);
-            assert_eq!((held.changes, held.ignored), (vec![], vec![NOT_SUPPORTED]));
         }
     }
 

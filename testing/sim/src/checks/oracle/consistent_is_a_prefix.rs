@@ -1,9 +1,8 @@
 //! **A replica that reports a database as consistent holds exactly the batches up to some number.**
 //!
 //! `reform` relies on that report. The replica may also hold records of its pending batch, which a
-//! takeover completes. It may have collected tombstones, and may hold plain writes from the
-//! time of an upgrade. Values are compared without their versions, because a takeover gives a batch
-//! new ones.
+//! takeover completes. It may have collected tombstones. Values are compared without their
+//! versions, because a takeover gives a batch new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,20 +87,10 @@ impl Prefixes {
         touched.iter().find_map(|key| {
             let held = read(key)?;
             let expected = state.records.get(key);
-            let is_legacy =
-                |held: &Record| held.version.hlc <= acceptor.last().header().legacy_stamp;
-            // A node that has not heard of the upgrade yet may still store a plain write.
-            let is_late_plain_write = |held: &Record| {
-                let mut batched = self.batches.values().filter_map(|batch| batch.get(key));
-                held.epoch <= acceptor.last().header().legacy_epoch
-                    && batched.all(|record| record.version != held.version)
-            };
             let pending = acceptor.last().get(key);
             let is_right = content(held.as_ref()) == content(expected)
                 || pending.is_some() && content(held.as_ref()) == content(pending)
-                || expected.is_none()
-                    && (acceptor.is_unused() || held.as_ref().is_some_and(is_legacy))
-                || held.as_ref().is_some_and(is_late_plain_write);
+                || expected.is_none() && acceptor.is_unused();
             (!is_right).then(|| {
                 let detail = format!(
                     "node {} holds {held:?} after batch {} of database {database}, and not \

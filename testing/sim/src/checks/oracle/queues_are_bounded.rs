@@ -74,8 +74,6 @@ pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> (CoreConfig, LayerC
             },
             ..GcConfig::default()
         },
-        // Simulated keys are in no database. Votes are to hold commands of both kinds.
-        acks_all_provisional: !me.0.is_multiple_of(3),
         ..LayerConfig::default()
     };
     (core, layers)

@@ -24,7 +24,7 @@ use mds_transfer::{
 };
 use mds_types::database::{DATABASE_COUNT, client_key, key_in};
 use mds_types::limits::VALUE_BYTES_MAX;
-use mds_types::{Body, Epoch, FeatureLevel, PartitionId, Record, RequestId};
+use mds_types::{Body, Epoch, PartitionId, Record, RequestId};
 
 use super::Link;
 use crate::random::Random;
@@ -278,11 +278,7 @@ impl Import<'_> {
 
     /// Whether the source has documents and an index.
     fn has_index(&self) -> bool {
-        self.keyspace.is_some()
-            && self.link.look(|world| {
-                world.env.has(Feature::Search)
-                    && !world.env.begins_below(FeatureLevel::JSON_AND_SEARCH)
-            })
+        self.keyspace.is_some() && self.link.look(|world| world.env.has(Feature::Search))
     }
 
     /// Counts the documents of each state, and deletes them with their index.
@@ -328,11 +324,10 @@ fn load_of(load: &wire::Load) -> Load {
 
 impl Cluster for Import<'_> {
     fn state(&self) -> Result<State> {
-        let view = self.link.look(|world| {
-            let view = world.newest_view()?;
-            Some((view.load.clone(), view.level))
-        });
-        let (load, level) = view.ok_or_else(|| Error::Unavailable("no node runs".to_owned()))?;
+        let load = self
+            .link
+            .look(|world| Some(world.newest_view()?.load.clone()));
+        let load = load.ok_or_else(|| Error::Unavailable("no node runs".to_owned()))?;
         Ok(State {
             load: load.map(|load| wire::Load {
                 id: load.id,
@@ -347,9 +342,9 @@ impl Cluster for Import<'_> {
             element_bytes_max: None,
             has_cuts: true,
             is_only_copy_damaged: false,
-            has_prefixes: false,
-            has_flush: level >= FeatureLevel::LOAD_FLUSH,
-            has_handover: level >= FeatureLevel::HANDOVER,
+            has_prefixes: true,
+            has_flush: true,
+            has_handover: true,
         })
     }
 

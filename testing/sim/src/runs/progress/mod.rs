@@ -211,7 +211,6 @@ pub(crate) fn check_contents(world: &mut World, random: &Random) {
     }
     contents::check_listings(world);
     waiting::check_workers(world, &mut random);
-    world.await_upgrade();
     waiting::check_notifications(world);
     health::check_healed(world);
 }

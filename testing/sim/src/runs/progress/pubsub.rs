@@ -8,13 +8,9 @@
 //! 2. It gets every acknowledged message that was sent after its subscription was confirmed, or it
 //!    is disconnected. It gets no later message of the same connection instead.
 //!
-//! The manual has two exceptions. The last messages of a node that dies may be lost
-//! unnoticed. Below [`FeatureLevel::NUMBERED_MESSAGES`] no loss is detected, and messages may be
-//! swapped.
+//! The manual has one exception: the last messages of a node that dies may be lost unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
-
-use mds_types::FeatureLevel;
 
 use super::sessions::{Keyspace, Sessions};
 use crate::checks::exemptions::Exemption;
@@ -243,7 +239,7 @@ impl PubSub {
                     env.line(|| format!("the subscriber of node {node} gets {id:?}"));
                     env.reached.count("message received");
                     let is_repeated = subscription.received.contains(&id);
-                    let is_late = subscription.latest(id.0) > Some(id.1) && !is_exempt(env);
+                    let is_late = subscription.latest(id.0) > Some(id.1);
                     let sent = self.messages.get(&id);
                     if is_repeated || sent.is_none_or(|sent| is_late && sent.is_acknowledged) {
                         env.violated(IN_ORDER, format!("message {id:?} on node {node}"));
@@ -270,23 +266,13 @@ fn parse(text: &str) -> Option<MessageId> {
     Some((session.parse().ok()?, number.parse().ok()?))
 }
 
-fn is_promised(env: &Env) -> bool {
-    !env.begins_below(FeatureLevel::NUMBERED_MESSAGES)
-}
-
-fn is_exempt(env: &Env) -> bool {
-    env.watch
-        .exemptions
-        .grant_if(Exemption::UnnumberedMessages, !is_promised(env))
-}
-
 fn check_none_skipped(
     subscription: &Subscription,
     messages: &BTreeMap<MessageId, Message>,
     node: usize,
     env: &mut Env,
 ) {
-    if let Some(id) = subscription.skipped(messages).filter(|_| !is_exempt(env)) {
+    if let Some(id) = subscription.skipped(messages) {
         let detail = format!("node {} has skipped message {id:?}", node + 1);
         env.violated(COMPLETE, detail);
     }
@@ -313,9 +299,7 @@ fn undelivered(world: &World) -> Option<String> {
 pub(crate) fn check_delivered(world: &mut World) {
     world.pubsub.is_publishing = false;
     world.probes.context = "the faults have ended".to_owned();
-    if is_promised(&world.env) {
-        world.await_no_defect(DELIVERY_NS_MAX, COMPLETE, undelivered);
-    }
+    world.await_no_defect(DELIVERY_NS_MAX, COMPLETE, undelivered);
     for index in 0..world.pubsub.clients.len() {
         if let Role::Subscriber(subscription) = &mut world.pubsub.clients[index].role {
             let ended = std::mem::take(subscription);

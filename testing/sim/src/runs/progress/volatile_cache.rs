@@ -8,8 +8,8 @@
 //! 2. The keys with a TTL stay within the limit, and use at least half of it.
 
 use mds_cluster::RingRequest;
+use mds_types::EvictionPolicy;
 use mds_types::database::client_key;
-use mds_types::{EvictionPolicy, FeatureLevel};
 
 use super::cache::{WITHIN, agree_on_limit};
 use super::contents::live_keys;
@@ -92,10 +92,6 @@ fn expiring_bytes(world: &World) -> u64 {
 
 /// Runs after all other faults have ended.
 pub(crate) fn check_volatile_cache(world: &mut World, random: &Random) {
-    let level = world.newest_view().map(|view| view.level);
-    if level < Some(FeatureLevel::VOLATILE_EVICTION) {
-        return;
-    }
     let mut random = random.part("volatile cache", 0);
     let value = "v".repeat(random.between(300, 900) as usize);
     let room = random.between(6, 10);

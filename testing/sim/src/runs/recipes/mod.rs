@@ -18,8 +18,6 @@ mod clients;
 mod commands;
 mod disaster;
 
-use mds_types::FeatureLevel;
-
 use crate::random::Random;
 use crate::runs::World;
 use crate::runs::redis::await_feature_level;
@@ -53,10 +51,7 @@ pub(crate) fn follow(world: &mut World, random: &Random, destroyed: Destroyed) {
     let mut random = random.part("recipe", 0);
     world.finish_administration();
     await_feature_level(world);
-    let has_databases = world
-        .newest_view()
-        .is_some_and(|view| view.level >= FeatureLevel::SEQUENCER);
-    if !has_databases || !world.env.violations.is_empty() {
+    if !world.env.violations.is_empty() {
         return;
     }
     let Some(mut disaster) = Disaster::draw(world, &mut random, destroyed) else {

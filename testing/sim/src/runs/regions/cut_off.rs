@@ -54,7 +54,6 @@ const LOCAL_NS_MAX: u64 = 50 * MILLISECOND_NS;
 pub(crate) fn suffer(world: &mut World, random: &Random, layout: &Layout) {
     let random = &mut random.part("cut off", 0);
     await_feature_level(world);
-    world.env.votes_from_start = true;
     voters::await_spread(world);
     world.run_for(QUIET_NS);
     for region in layout.regions() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_types::{ClusterConfig, FeatureLevel, NodeId, Quorum, Record};
+use mds_types::{ClusterConfig, NodeId, Quorum, Record};
 
 use super::is_complete;
 use crate::checks::checkers::linearizable::{self, EFFORT_DEFAULT, Verdict};
@@ -159,9 +159,7 @@ pub(crate) fn heal(world: &mut World) {
 
 /// What was pushed to lists is accounted for, now that nothing is on its way any more.
 fn judge_lists(world: &mut World) {
-    // There are no lists while a member is missing that may not know votes.
-    let have_votes = |process: &Process| process.view().level >= FeatureLevel::VOTES;
-    if !world.processes().all(have_votes) || !world.env.violations.is_empty() {
+    if !world.env.votes || !world.env.violations.is_empty() {
         return;
     }
     world.lists.look(&mut world.env);
@@ -367,7 +365,7 @@ fn judge_registers(world: &mut World) {
     let n = config_of_oracle(world).replicas.max(world.env.replicas_max);
     let (r, w) = (world.config.read_quorum, world.config.write_quorum);
     let are_majorities = |r: u8, w: u8| r.min(w) > n / 2;
-    let are_votes = world.env.votes_from_start && are_majorities(r, w);
+    let are_votes = world.env.votes && are_majorities(r, w);
     // What expires is no register, whoever writes it. Nor is a key that a request has read or
     // written with quorums of its own that are too small.
     let operations = &world.clients.history.operations;

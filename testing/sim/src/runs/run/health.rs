@@ -23,7 +23,7 @@ use std::sync::Arc;
 use mds_cluster::{ClusterView, MemberStage};
 use mds_health::{Answer, Health, Layout, Level, RestartAnswer, assess};
 use mds_node::api::{Described, Op, Request, RequestOptions, StatusPoll};
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::NodeId;
 
 use crate::checks::exemptions::Exemption;
 use crate::runs::{PLAY_CLIENTS, World};
@@ -134,7 +134,6 @@ fn is_justified(world: &World, evident: &Evident, kind: &str) -> bool {
     let mut members = view.members.iter();
     let clocks = || world.processes().map(|it| it.wall_us(world.env.now_ns));
     match kind {
-        "unknown" => view.level < FeatureLevel::SURVEYS,
         "clock_offset" => clocks().max() > clocks().min().map(|it| it + DRIFT_REPORTED_US),
         "too_few_replicas" => view.config.as_ref().is_some_and(|config| {
             config.replicas < 3 && view.members.len() > config.replicas.into()
@@ -220,7 +219,6 @@ fn answer((node, described): (NodeId, Described)) -> (NodeId, Answer) {
             .map_or(Answer::Unknown, |report| Answer::Report(Arc::new(report))),
         Described::Away(since_ms) => Answer::Down { since_ms },
         Described::AsKnown | Described::Silent => Answer::Down { since_ms: None },
-        Described::Unasked => Answer::Unknown,
     };
     (node, answer)
 }

@@ -1,14 +1,12 @@
 //! The nodes, replicas, regions and ring changes that the features of a run ask for.
 
 use mds_cluster::RingMode;
-use mds_types::FeatureLevel;
 
 use super::{Feature, Features};
 use crate::random::Random;
 use crate::world::deployment::{Deployment, Shape};
 use crate::world::regions::{Layout, RegionTrial};
 use crate::world::rings::RingConfig;
-use crate::world::upgrade::Upgrade;
 
 /// So many layouts are drawn in search of one that fits the features.
 const LAYOUTS_MAX: usize = 200;
@@ -134,16 +132,4 @@ fn draw_layout(features: Features, random: &Random) -> Layout {
     };
     let fitting = (0..LAYOUTS_MAX).map(draw).find(fits);
     fitting.unwrap_or_else(|| draw(0))
-}
-
-/// The upgrade of a run begins at a level that has the other features of the run.
-pub(crate) fn draw_upgrade(features: Features, random: &Random) -> Option<Upgrade> {
-    let needs = [
-        (Feature::Regions, FeatureLevel::REGIONS),
-        (Feature::Import, FeatureLevel::SEQUENCER),
-    ];
-    let needed = needs.iter().filter(|(feature, _)| features.has(*feature));
-    let least = needed.map(|(_, level)| *level).max();
-    let least = least.unwrap_or(FeatureLevel::VOTES);
-    (features.has(Feature::Upgrade)).then(|| Upgrade::draw_from(least, random))
 }

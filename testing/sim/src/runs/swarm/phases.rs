@@ -1,7 +1,5 @@
 //! The steps that a run with features adds to a run with Redis clients.
 
-use mds_types::FeatureLevel;
-
 use super::Feature;
 use crate::checks::history::Ending;
 use crate::random::Random;
@@ -22,13 +20,9 @@ pub(crate) fn start_clients(world: &mut World, random: &Random) {
         world.env.reached.count("several nodes with N below 3");
     }
     if world.env.has(Feature::WeakQuorums) {
-        world.env.votes_from_start = true;
         world.clients.history.shares_stores = true;
         world.clients.work(&mut world.env);
-        // Below that level, the result of a round can supersede a weak write that races with it.
-        if !world.env.begins_below(FeatureLevel::MARKED_WRITES) {
-            world.weak_writers.begin(&mut world.env);
-        }
+        world.weak_writers.begin(&mut world.env);
     }
     if world.env.has(Feature::PubSub) {
         world.pubsub.start(world.founders, &mut world.env);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mds_cluster::{Quorums, RingMode};
 use mds_exec::Watched;
 use mds_node::api::{Request, RequestOptions};
-use mds_types::{FeatureLevel, IncarnationId};
+use mds_types::IncarnationId;
 
 use super::act::Act;
 use super::address::{NODES_MAX, Play};
@@ -152,6 +152,7 @@ impl Stage {
         };
         let mut tape = Tape::new(focus, world.config.partition_count);
         tape.database = play.database;
+        tape.has_paxos = play.votes;
         world.env.tape = Some(Box::new(tape));
         for (node, machine) in world.machines.iter_mut().enumerate() {
             machine.name_first(name_of(node));
@@ -181,14 +182,9 @@ impl Stage {
             world.env.after(0, WorldEvent::Init { node: 0 });
             world.run(world.env.now_ns + INIT_AGAIN_NS, is_formed);
         }
-        let level = match (play.database, play.votes) {
-            (Some(_), _) => FeatureLevel::SEQUENCER,
-            (None, true) => FeatureLevel::VOTES,
-            (None, false) => FeatureLevel::FIRST,
-        };
         let is_ready = |process: &Process| {
             let view = process.view();
-            view.level >= level && view.raft.leader.is_some() && view.epoch.0 > 0
+            view.raft.leader.is_some() && view.epoch.0 > 0
         };
         let is_born = |world: &World| is_complete(world) && world.processes().all(is_ready);
         if !world.run(BIRTH_NS_MAX, is_born) && world.env.violations.is_empty() {

@@ -7,7 +7,6 @@
 
 use bytes::Bytes;
 use mds_commands::{Found, WorkingSet};
-use mds_types::FeatureLevel;
 use mds_types::database::key_in;
 use mds_types::limits::VALUE_BYTES_MAX;
 
@@ -89,7 +88,6 @@ fn run(group: &Group, backup: &Backup, command: &Command) -> Reply {
     let database = (group.port == Port::Single).then_some(group.database);
     let stored = database.map_or_else(|| words[1].clone(), |it| key_in(it, &words[1]));
     let mut db = WorkingSet::new(backup.cut.at_ms, VALUE_BYTES_MAX, 0);
-    db.set_level(FeatureLevel::KNOWN);
     db.place(words[1].clone(), backup.records.get(&stored).map(Found::of));
     for (name, page) in backup.pages(database) {
         db.place(name, Some(Found::of(page)));

@@ -6,8 +6,6 @@
 
 use std::collections::VecDeque;
 
-use mds_types::FeatureLevel;
-
 use super::history::{Ending, Group, Operation, Request};
 use super::reply::Reply;
 use super::search::OPERATIONS_MAX;
@@ -196,7 +194,6 @@ impl RedisClients {
             group: &self.groups[group],
             values: &mut self.values,
             is_wide: self.is_wide,
-            has_field_expiry: !env.begins_below(FeatureLevel::REDIS_7_4),
         };
         let pipeline = match self.duel {
             Some(_) if !group.is_multiple_of(3) => workload.duel(client % 2),

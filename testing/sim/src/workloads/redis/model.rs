@@ -20,8 +20,6 @@ use crate::world::connection::Port;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) port: Port,
-    /// A connection's requests take effect in order even if they share no key.
-    pub(crate) keeps_order: bool,
     /// How far the clocks that nodes go by can be apart, nanoseconds.
     pub(crate) clock_error_ns: u64,
     /// A disk has been low on space.

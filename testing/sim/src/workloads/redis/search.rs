@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::history::{Ending, Operation};
 use super::model::{Rules, State};
+use crate::world::connection::Port;
 
 /// A set of requests, one bit each.
 type Set = u128;
@@ -60,7 +61,7 @@ fn must_precede(
     replied_ns < later.sent_ns
         || was_sent_first
             && earlier.connection == later.connection
-            && (rules.keeps_order || share_key())
+            && (rules.port == Port::Single || share_key())
 }
 
 /// Checks a history of at most [`OPERATIONS_MAX`] requests.
@@ -143,7 +144,6 @@ mod tests {
     use super::super::history::{Command, Request};
     use super::super::reply::Reply;
     use super::*;
-    use crate::world::connection::Port;
 
     const MS: u64 = 1_000_000;
 
@@ -178,7 +178,6 @@ mod tests {
         };
         let rules = Rules {
             port: Port::Single,
-            keeps_order: true,
             clock_error_ns: 5 * MS,
             may_lack_space: false,
         };

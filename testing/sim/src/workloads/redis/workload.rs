@@ -134,8 +134,6 @@ pub(super) struct Workload<'a> {
     /// It also draws stored scripts, sets, sorted sets, fields that expire, parts of strings,
     /// copies and more blocking commands.
     pub(super) is_wide: bool,
-    /// The cluster has had the commands for fields that expire from the start of the run.
-    pub(super) has_field_expiry: bool,
 }
 
 impl Workload<'_> {
@@ -328,7 +326,6 @@ impl Workload<'_> {
             ('e', ..) => format!("SADD {key} {}", self.some(Self::member)),
             ('z', 0..=3, _) => format!("ZPOPMIN {key}"),
             ('z', ..) => format!("ZADD {key} {}", self.some(Self::scored)),
-            ('h', ..) if !self.has_field_expiry => return None,
             ('h', 0..=2, _) if self.may_expire(key) => {
                 format!("HPEXPIRE {key} {} FIELDS 1 f0", self.ttl_ms())
             }

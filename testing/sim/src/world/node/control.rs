@@ -93,7 +93,6 @@ impl Process {
         let now = self.clock.at(env.now_ns);
         let mono_ns = now.mono_ns;
         let lane = &mut self.control;
-        lane.control.hold_level(env.level_max());
         while let Some(input) = lane.inbox.pop_front() {
             match input {
                 ControlInput::Datagram(bytes) => lane.control.on_datagram(mono_ns, &bytes),

@@ -31,7 +31,7 @@ use mds_disk::{Disk, FaultyDisk, datadir};
 use mds_node::{LayerConfig, Node};
 use mds_storage::engine::MemoryEngine;
 use mds_types::slot::partition_of;
-use mds_types::{FeatureLevel, IncarnationId, MemberInfo, NodeId, PartitionId};
+use mds_types::{IncarnationId, MemberInfo, NodeId, PartitionId};
 
 use crate::checks::oracle::queues_are_bounded;
 use crate::random::Random;
@@ -265,12 +265,8 @@ impl Machine {
         let cluster = directory.identity().cluster;
         let mono_ns = self.clock.at(env.now_ns).mono_ns;
         let config = self.control_config(env);
-        let mut control =
+        let control =
             Control::open(disk.clone(), directory, boot, config, mono_ns).map_err(|e| text(&e))?;
-        control.know(match env.votes {
-            true => FeatureLevel::KNOWN,
-            false => FeatureLevel::FIRST,
-        });
         let (mut store, mut salvaged, mut damage) = (None, 0, None);
         if let Some(count) = partitions {
             let options = store::options((incarnation, cluster), count, env);
@@ -301,6 +297,7 @@ impl Machine {
         if let Some(tuning) = env.tuning {
             config = (tuning.core(), LayerConfig::default());
         }
+        config.0.has_paxos = env.votes;
         let (config, layers) = config;
         let front = FrontLane::new(config.memory.clone());
         let mut core = Node::new(config, layers, control.view().clone(), mark);

@@ -58,6 +58,8 @@ pub(crate) struct Tape {
     focus: Focus,
     /// The database that a play's keys are in.
     pub(crate) database: Option<u8>,
+    /// False if the nodes run without Paxos.
+    pub(crate) has_paxos: bool,
     /// What was true already when the recording began.
     standing: BTreeMap<State, What>,
     /// Where the keys lay then.
@@ -129,7 +131,7 @@ impl Tape {
             r,
             w,
             partitions: self.partition_count,
-            votes: self.knows_votes(),
+            votes: self.has_paxos,
             db: self.database,
             keys: std::mem::take(&mut self.first_places),
             ..Cluster::default()

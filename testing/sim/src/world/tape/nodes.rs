@@ -9,8 +9,7 @@ use mds_protocol::Placement;
 use mds_storage::store::{Ledger, PartitionState, Purpose};
 use mds_types::quorums::majority;
 use mds_types::{
-    ClusterConfig, FeatureLevel, NodeId, Quorum, Record, RingStage, TopologyMember,
-    TopologyVersion, Version,
+    ClusterConfig, NodeId, Quorum, Record, RingStage, TopologyMember, TopologyVersion, Version,
 };
 
 use super::Tape;
@@ -36,7 +35,6 @@ pub(super) struct Placed {
     config: ClusterConfig,
     members: Vec<TopologyMember>,
     placement: Placement,
-    level: FeatureLevel,
 }
 
 /// Records on their way into a store, as it was handed them.
@@ -134,13 +132,7 @@ impl Tape {
         let is_local = |placed: &Placed| {
             placed.config.w() == Quorum::Local && placed.config.regions.replicas.len() > 1
         };
-        self.knows_votes() && w > n / 2 && !self.placed.as_ref().is_some_and(is_local)
-    }
-
-    /// Whether there are votes.
-    pub(super) fn knows_votes(&self) -> bool {
-        let placed = self.placed.as_ref();
-        placed.is_some_and(|placed| placed.level >= FeatureLevel::VOTES)
+        self.has_paxos && w > n / 2 && !self.placed.as_ref().is_some_and(is_local)
     }
 
     /// The replicas of a key, by number.
@@ -163,9 +155,6 @@ impl Tape {
     }
 
     fn look_at_ring(&mut self, view: &ClusterView) {
-        if let Some(placed) = &mut self.placed {
-            placed.level = placed.level.max(view.level);
-        }
         // Requests go by the next ring alone as soon as reads have left the present one; here the
         // present one counts until the change is over.
         let (version, ring) = (view.rings.version, &view.rings.current);
@@ -180,7 +169,6 @@ impl Tape {
             config: ring.config.clone(),
             members: ring.topology.members.clone(),
             placement: Placement::compute(&ring.topology, &ring.config),
-            level: view.level,
         });
         let keys = self.places();
         if !self.has_begun() {

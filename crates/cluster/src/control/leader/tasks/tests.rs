@@ -141,20 +141,14 @@ fn a_joiner_becomes_member_then_learner() {
 }
 
 #[test]
-fn features_are_put_in_force_when_nothing_else_is_to_be_done() {
+fn the_level_is_raised_before_other_tasks() {
     let mut world = world(3, 3);
     world.known_to_all = FeatureLevel(2);
     world.peers.insert(NodeId(9), peer(9, OURS, true));
-    assert_eq!(
-        decide(&world, true),
-        Some(Propose(Command::AddMember {
-            member: new_member(9)
-        }))
-    );
     let raise = Propose(Command::RaiseLevel {
         to: FeatureLevel(2),
     });
-    assert_eq!(decide(&world, false), Some(raise));
+    assert_eq!(decide(&world, true), Some(raise));
     world.state.level = FeatureLevel(2);
     assert_eq!(decide(&world, false), None);
 }

@@ -177,7 +177,7 @@ fn store(
 ) -> Result<(), Refusal> {
     sketch::forget_estimate(&mut new);
     call.check_string_length(new.len())?;
-    if let Some(old) = old.filter(|old| old.is_dense() && call.db.has_paged_strings()) {
+    if let Some(old) = old.filter(|old| old.is_dense()) {
         let patches = differences(before, &new);
         let changed: usize = patches.iter().map(|(_, part)| part.len()).sum();
         if changed <= SMALL_CHANGE_BYTES || matches!(old.content, Content::Paged(_)) {
@@ -240,5 +240,5 @@ pub(crate) const COMMANDS: &[Spec] = commands! { HyperLogLog:
     "PFCOUNT" -2 [READONLY] all(R, R) => pfcount, "Estimates the number of distinct elements";
     "PFMERGE" -2 [WRITE DENYOOM] all(RW, R) => pfmerge, "Merges HyperLogLogs";
     "PFDEBUG" 3 [WRITE DENYOOM ADMIN] second(RW) => pfdebug,
-        "Shows or converts the encoding of a HyperLogLog", level: FeatureLevel::REDIS_7_4;
+        "Shows or converts the encoding of a HyperLogLog";
 };

@@ -1,4 +1,3 @@
-use mds_types::FeatureLevel;
 use mds_types::random::SplitMix64;
 
 use super::estimate::{by_histogram, estimate};
@@ -101,7 +100,6 @@ fn sketches_in_pages_have_the_bytes_of_plain_ones() {
     let templates: Vec<&str> = templates.split(['|', '\n']).collect();
     for mut paged in [Bench::default(), Bench::with_small_pages()] {
         let (mut plain, mut random, mut steps_paged) = (Bench::default(), SplitMix64::new(2), 0);
-        plain.level = Some(FeatureLevel::REDIS_7_4);
         let mut below = |bound: usize| random.below(bound as u64) as usize;
         for _ in 0..500 {
             let (key, first) = (["a", "b"][below(2)], below(50_000));
@@ -117,9 +115,15 @@ fn sketches_in_pages_have_the_bytes_of_plain_ones() {
             for words in [split(&command), split("MGET a b")] {
                 assert!(paged.run(&words) == plain.run(&words), "{command}");
             }
+            // Its changes become whole strings at once, so that no patches add up.
+            for key in ["a", "b"] {
+                if let Reply::Bulk(bytes) = plain.run(&split(&format!("GET {key}"))) {
+                    plain.run(&["SET".into(), key.into(), bytes, "KEEPTTL".into()]);
+                }
+            }
             steps_paged += usize::from(!paged.record_of("a").is_empty());
         }
-        assert!(steps_paged > 50 && plain.keys.len() <= 2, "{steps_paged}");
+        assert!(steps_paged > 50, "{steps_paged}");
     }
 }
 

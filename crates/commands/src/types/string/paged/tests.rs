@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
 use mds_types::sweep;
-use mds_types::{Body, Collection, FeatureLevel};
+use mds_types::{Body, Collection};
 
 use super::*;
 use crate::tests::{Bench, check_on, show, split};
@@ -111,8 +111,7 @@ fn all_commands_reply_as_for_plain_strings() {
     let templates: Vec<&str> = templates.split(['|', '\n']).collect();
     let mut random = SplitMix64::new(3);
     let mut below = |bound: usize| random.below(bound as u64) as usize;
-    let (mut paged, mut plain) = (Bench::with_small_pages(), Bench::with_small_pages());
-    plain.level = Some(FeatureLevel::REDIS_7_4);
+    let (mut paged, mut plain) = (Bench::with_small_pages(), Bench::without_pages());
     for bench in [&mut paged, &mut plain] {
         bench.run(&split("RPUSH l a b c"));
     }
@@ -162,10 +161,6 @@ fn a_bitmap_reaches_the_limit_of_redis_and_takes_space_only_for_its_bits() {
     check_on(&mut bench, "COPY k copy -> 1\nBITCOUNT copy -> 301");
     let refused = show(&bench.run(&split("GET k")));
     assert!(refused.contains("16777216") && refused.contains("GETRANGE"));
-
-    bench.level = Some(FeatureLevel::REDIS_7_4);
-    let refused = show(&bench.run(&split("SETBIT other 200000000 1")));
-    assert!(refused.contains("out of range"));
 }
 
 #[test]

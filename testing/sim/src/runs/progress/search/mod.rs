@@ -10,7 +10,6 @@
 
 mod clients;
 
-use mds_types::FeatureLevel;
 use mds_types::database::{client_key, prefix};
 
 use super::cache::set_limit_of;
@@ -161,16 +160,6 @@ fn check_eviction(world: &mut World) {
 
 /// The faults have ended, and the ring is at rest.
 pub(crate) fn check_recovered(world: &mut World) {
-    world.await_upgrade();
-    if world.newest_view().map(|view| view.level) < Some(FeatureLevel::JSON_AND_SEARCH) {
-        return;
-    }
-    if world.env.has(Feature::Upgrade) {
-        // The faults may have held the level back until now.
-        world.searchers.work(&mut world.env);
-        world.run_for(SECOND_NS);
-        world.searchers.rest();
-    }
     await_agreement(world);
     if world.env.has(Feature::Backups) {
         create_all(world, RESTORED_DATABASE);

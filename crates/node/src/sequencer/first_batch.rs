@@ -1,4 +1,5 @@
-//! The first batch of a database, which ends its plain writes and Paxos rounds.
+//! The first batch of a database, which may hold data of releases before 0.3.0. Those wrote it with
+//! plain writes and Paxos rounds.
 //!
 //! Some of these may be undecided, and the promises for the first sequencer stop them. The first
 //! batch rewrites all keys that have a write intent. Until the epochs of that time are verified,
@@ -15,10 +16,6 @@ use mds_types::database::client_key;
 use mds_types::{Epoch, Hlc, Record, Version, planted};
 
 use crate::wire::SequenceReply;
-
-/// The first takeover waits until plain writes and Paxos rounds have paused for this long, so that
-/// it does not interrupt them.
-pub(crate) const QUIET_NS: u64 = 200_000_000;
 
 /// The timestamp of the first batch can be seconds ahead of the clocks, but less than this.
 const STAMP_LEAD_MS_MAX: u64 = 10_000;
