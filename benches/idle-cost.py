@@ -38,7 +38,7 @@ HERTZ = os.sysconf("SC_CLK_TCK")
 VALUE = b"v" * 100
 PIPELINE = 500
 # The engine's thread, as the kernel cuts its name: what it does follows from flushes, and grows with the data.
-COMPACTION = "mds-fjall-compa"
+COMPACTION = "mds-lsm-compact"
 SETTLE_S_MAX = 300
 START_S_MAX = 120
 # A node that uses less than this share of a core for so many looks in a row has calmed down.

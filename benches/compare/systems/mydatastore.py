@@ -18,7 +18,7 @@ class MyDataStore(System):
     write_promise = "Synced on two of three nodes. It survives the loss of any one."
     read_promise = "Linearizable: two nodes take part. From one replica (R=1), it can be stale."
     has_weak_reads = True
-    compaction_threads = "flush|compa|fjall"
+    compaction_threads = "flush|compa|lsm"
     fsync = "always"
     lab: Lab | None = None
 

@@ -55,7 +55,7 @@ fn exit(error: impl ToString) -> Refusal {
 fn open_store(data: &Path, incarnation: IncarnationId) -> Result<Store, StoreError> {
     let engines = EnginesOnDisk {
         root: data.to_owned(),
-        kind: EngineKind::Fjall,
+        kind: EngineKind::Lsm,
         options: EngineOptions::default(),
     };
     let options = StoreOptions {

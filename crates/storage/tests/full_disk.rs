@@ -23,7 +23,7 @@ const ATTEMPTS_MAX: usize = 10;
 
 /// The engines that write to disk and are built in.
 fn engines() -> Vec<EngineKind> {
-    let mut kinds = vec![EngineKind::Fjall];
+    let mut kinds = vec![EngineKind::Lsm];
     if cfg!(feature = "engine-leveldb") {
         kinds.push(EngineKind::LevelDb);
     }
@@ -215,7 +215,7 @@ fn within_a_store_flushes_on_when_there_is_room_and_loses_nothing() {
     let root = home.join("data");
     std::fs::create_dir_all(&root).unwrap();
     let open_store = || {
-        let engine = open(EngineKind::Fjall, &root.join("engine"));
+        let engine = open(EngineKind::Lsm, &root.join("engine"));
         let options = StoreOptions {
             segment_bytes_max: 64 * 1024,
             ..StoreOptions::default()
@@ -279,7 +279,7 @@ fn within_a_bad_sector_that_compaction_reads_first() {
     let Some(home) = home() else { return };
     let disk = FaultyDisk::new(&home);
     let path = home.join("data/engine");
-    let engine = open(EngineKind::Fjall, &path);
+    let engine = open(EngineKind::Lsm, &path);
     ingest(&*engine, 1).unwrap();
     let mut tables = std::fs::read_dir(path.join("keyspaces/1/tables")).unwrap();
     let table = std::fs::File::open(tables.next().unwrap().unwrap().path()).unwrap();

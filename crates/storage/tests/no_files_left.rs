@@ -69,7 +69,7 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
     setrlimit(Resource::Nofile, limit).unwrap();
     let home = tempfile::tempdir().unwrap();
     let engine_dir = home.path().join("engine");
-    let engine = open_with(EngineKind::Fjall, &engine_dir, &EngineOptions::default()).unwrap();
+    let engine = open_with(EngineKind::Lsm, &engine_dir, &EngineOptions::default()).unwrap();
     let disk = Arc::new(RealDisk::new(home.path().to_owned()));
     let options = StoreOptions {
         segment_bytes_max: 200_000,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use super::{Engine, EngineError, FjallEngine, MemoryEngine, ReopeningEngine};
+use super::{Engine, EngineError, LsmEngine, MemoryEngine, ReopeningEngine};
 use crate::open_files;
 use crate::space::Reserve;
 
@@ -22,7 +22,7 @@ const PINNED_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
 pub enum EngineKind {
     /// The default: log-structured, with key-value separation, in Rust.
     #[default]
-    Fjall,
+    Lsm,
     /// The C++ LevelDB, where it was built in.
     LevelDb,
     /// An ordered map in memory; **its content dies with the process**.
@@ -31,12 +31,12 @@ pub enum EngineKind {
 
 impl EngineKind {
     /// Every engine, also those that are not built in.
-    pub const ALL: [EngineKind; 3] = [EngineKind::Fjall, EngineKind::LevelDb, EngineKind::Memory];
+    pub const ALL: [EngineKind; 3] = [EngineKind::Lsm, EngineKind::LevelDb, EngineKind::Memory];
 
     /// The engine's name.
     pub fn name(self) -> &'static str {
         match self {
-            EngineKind::Fjall => "fjall",
+            EngineKind::Lsm => "fjall",
             EngineKind::LevelDb => "leveldb",
             EngineKind::Memory => "memory",
         }
@@ -112,8 +112,8 @@ pub fn open_with(
 ) -> Result<Arc<dyn Engine>, EngineError> {
     let (at, options) = (path.to_owned(), options.clone());
     match kind {
-        EngineKind::Fjall => {
-            let open = move || Ok(Box::new(FjallEngine::open(&at, &options)?) as Box<dyn Engine>);
+        EngineKind::Lsm => {
+            let open = move || Ok(Box::new(LsmEngine::open(&at, &options)?) as Box<dyn Engine>);
             Ok(Arc::new(ReopeningEngine::open(Box::new(open))?))
         }
         // It writes nothing that could find a disk full.

@@ -32,10 +32,10 @@
 
 mod backlog;
 mod directory;
-pub mod fjall;
 mod kind;
 #[cfg(feature = "engine-leveldb")]
 pub mod leveldb;
+pub mod lsm;
 mod mark;
 pub mod memory;
 mod on_disk;
@@ -55,12 +55,12 @@ use mds_types::format::NEWER;
 use crate::pace::Pace;
 
 pub use self::backlog::Backlog;
-pub use self::fjall::FjallEngine;
 pub use self::kind::{
     CACHE_BYTES_DEFAULT, EngineKind, EngineOptions, UnknownEngine, open, open_with,
 };
 #[cfg(feature = "engine-leveldb")]
 pub use self::leveldb::LevelDbEngine;
+pub use self::lsm::LsmEngine;
 pub use self::mark::Mark;
 pub use self::memory::MemoryEngine;
 pub use self::on_disk::EnginesOnDisk;

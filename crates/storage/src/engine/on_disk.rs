@@ -27,7 +27,7 @@ impl Engines for EnginesOnDisk {
     fn open(&self) -> Result<Arc<dyn Engine>, EngineError> {
         let path = self.root.join(ENGINE_DIR);
         let is_created = match self.kind {
-            EngineKind::Fjall => super::fjall::is_created(&path)?,
+            EngineKind::Lsm => super::lsm::is_created(&path)?,
             EngineKind::LevelDb => path.join("CURRENT").try_exists()?,
             // It refuses every directory that it has used before.
             EngineKind::Memory => true,

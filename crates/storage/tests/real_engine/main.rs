@@ -33,7 +33,7 @@ macro_rules! tests {
 }
 
 mod fjall {
-    tests! { Fjall:
+    tests! { Lsm:
         contents_survive_random_faults * 6,
         opens_after_many_flushes_on_a_nearly_full_disk * 2,
         opens_after_many_flushes_beside_a_damaged_table * 1,

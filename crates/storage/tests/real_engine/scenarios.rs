@@ -51,7 +51,7 @@ pub(crate) fn contents_survive_random_faults(setup: Setup) {
     driver.pins.clear();
     driver.collect().unwrap();
     driver.flush().unwrap();
-    if driver.kind == EngineKind::Fjall {
+    if driver.kind == EngineKind::Lsm {
         // No fault has left files behind.
         driver.await_compaction();
         eventually(|| driver.check_space());

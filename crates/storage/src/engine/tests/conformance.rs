@@ -951,6 +951,6 @@ macro_rules! suite {
 }
 
 suite!(memory, EngineKind::Memory);
-suite!(fjall, EngineKind::Fjall);
+suite!(fjall, EngineKind::Lsm);
 #[cfg(feature = "engine-leveldb")]
 suite!(leveldb, EngineKind::LevelDb);

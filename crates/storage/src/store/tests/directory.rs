@@ -20,7 +20,7 @@ impl Directory {
     pub(super) fn for_each_engine(test: impl Fn(&Directory)) {
         let has_leveldb = cfg!(feature = "engine-leveldb");
         let leveldb = has_leveldb.then_some(EngineKind::LevelDb);
-        for kind in [EngineKind::Fjall].into_iter().chain(leveldb) {
+        for kind in [EngineKind::Lsm].into_iter().chain(leveldb) {
             let root = TempDir::new().unwrap();
             let directory = Directory { root, kind };
             for folder in ["log", "runs", "engine"] {

@@ -16,7 +16,7 @@ fn empty_on_disk() -> (TempDir, Store) {
     let disk = Arc::new(RealDisk::new(root.path().to_owned()));
     let engines = EnginesOnDisk {
         root: root.path().to_owned(),
-        kind: EngineKind::Fjall,
+        kind: EngineKind::Lsm,
         options: EngineOptions::default(),
     };
     let store = Store::open(disk, engines.open().unwrap(), Bench::new().options).unwrap();

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::engine::{EngineOptions, FjallEngine};
+use crate::engine::{EngineOptions, LsmEngine};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -112,7 +112,7 @@ fn a_segment_is_cut_for_tombstones_that_free_much_also_after_a_restart() {
 #[test]
 fn deleted_values_leave_the_engine_although_no_epoch_is_verified() {
     let (bench, directory) = (Bench::new(), tempfile::tempdir().unwrap());
-    let engine = FjallEngine::open(directory.path(), &EngineOptions::default());
+    let engine = LsmEngine::open(directory.path(), &EngineOptions::default());
     let engine = Arc::new(engine.unwrap());
     let mut store = Store::open(Arc::new(bench.disk), engine.clone(), bench.options).unwrap();
     fill_and_delete(&mut store);

@@ -225,7 +225,7 @@ fn largest_file(path: &std::path::Path) -> Option<(u64, std::path::PathBuf)> {
 
 #[test]
 fn a_damaged_table_of_fjall_is_salvaged() {
-    salvage_real_engine(EngineKind::Fjall);
+    salvage_real_engine(EngineKind::Lsm);
 }
 
 #[cfg(feature = "engine-leveldb")]

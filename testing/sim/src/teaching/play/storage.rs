@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_disk::FaultyDisk;
-use mds_storage::engine::FjallEngine;
+use mds_storage::engine::LsmEngine;
 use mds_storage::{Lookup, Store, StoreOptions};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 use percent_encoding::percent_decode_str;
@@ -141,13 +141,13 @@ fn run(acts: &[Act], hear: &mut dyn FnMut(Event) -> ControlFlow<()>) -> Fallible
 
 struct Replica {
     store: Store,
-    engine: Arc<FjallEngine>,
+    engine: Arc<LsmEngine>,
     disk: FaultyDisk,
 }
 
 impl Replica {
     fn open(disk: FaultyDisk, directory: &Path) -> Fallible<Replica> {
-        let engine = Arc::new(FjallEngine::open_without_background_compaction(directory)?);
+        let engine = Arc::new(LsmEngine::open_without_background_compaction(directory)?);
         let options = StoreOptions {
             // Tables are sorted by partition first.
             partition_count: 1,
