@@ -682,7 +682,7 @@ impl Store {
     /// # Errors
     /// If the store is or becomes poisoned.
     pub fn flush_early(&mut self) -> Result<(), StoreError> {
-        match self.shared.wants_flush() || self.shared.engine.is_compacting() {
+        match self.shared.wants_flush() || self.shared.engine.compaction().is_compacting() {
             true => Ok(()),
             false => self.try_cut(),
         }

@@ -286,7 +286,7 @@ fn within_a_bad_sector_that_compaction_reads_first() {
     disk.set_bad_sector(Some((&table, 0)));
     let deadline = Instant::now() + Duration::from_secs(60);
     (2..12).for_each(|round| ingest(&*engine, round).unwrap());
-    while !engine.has_met_damage() {
+    while !engine.scrubbing().has_met_damage() {
         assert!(Instant::now() < deadline, "compaction has met no damage");
         std::thread::yield_now();
     }

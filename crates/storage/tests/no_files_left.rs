@@ -85,7 +85,7 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
         while flusher.work().unwrap() {}
     }
     // The flusher would wait for a compaction instead of opening files.
-    while store.wants_flush() || engine.is_behind() || engine.is_compacting() {
+    while store.wants_flush() || engine.is_behind() || engine.compaction().is_compacting() {
         flusher.work().unwrap();
         std::thread::yield_now();
     }

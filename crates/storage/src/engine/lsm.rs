@@ -74,8 +74,8 @@ pub(super) use self::versions::is_created;
 use super::kind::EngineOptions;
 use super::mark::MarkFile;
 use super::{
-    Backlog, Engine, EngineError, FileId, KeyRange, Mark, ReadLimits, Recode, RunItem, RunOrder,
-    Snapshot, Trust, Visitor,
+    Backlog, Compaction, Engine, EngineError, FileId, KeyRange, Mark, ReadLimits, Recode, RunItem,
+    RunOrder, Scrubbing, Snapshot, Trust, Visitor,
 };
 use crate::pace::Pace;
 
@@ -282,84 +282,10 @@ impl Engine for LsmEngine {
             .change(|tree| tree.commit_notes(|version, seqno| version.notes.unswept = Some(seqno)));
     }
 
-    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
-        self.change(|tree| {
-            if !tree.version().notes.has_new_format {
-                tree.commit_notes(|version, _| {
-                    version.notes.has_new_format = true;
-                    version.notes.unconverted = version.files().map(|file| file.id()).collect();
-                })?;
-            }
-            self.control.recode.get_or_init(|| recode);
-            Ok(())
-        })
-    }
-
-    fn backlog(&self) -> Backlog {
-        // This is known before compaction has looked at the files.
-        let unconverted_bytes = self.call(|open| Ok(open.tree.view().unconverted_bytes));
-        Backlog {
-            unconverted_bytes: unconverted_bytes.unwrap_or(0),
-            ..*self.control.backlog.lock()
-        }
-    }
-
-    fn set_pace(&self, pace: Arc<dyn Pace>) {
-        self.control.pace.get_or_init(|| pace);
-    }
-
     fn is_behind(&self) -> bool {
         let runs = self.call(|open| Ok(open.tree.version().level_0_runs()));
         // A failed engine is not waited for: the next run gets the error.
         self.health.check().is_ok() && runs.is_ok_and(|runs| self.control.is_behind(runs))
-    }
-
-    fn is_compacting(&self) -> bool {
-        self.health.is_compacting()
-    }
-
-    fn has_met_damage(&self) -> bool {
-        self.health.has_met_damage()
-    }
-
-    fn trust(&self) -> Trust {
-        self.health.trust()
-    }
-
-    fn files(&self) -> Result<Vec<FileId>, EngineError> {
-        self.call(|open| {
-            let files = Vec::from_iter(open.tree.version().files().map(|file| file.id()));
-            open.tree.scrubbed.retain(&files);
-            Ok(files)
-        })
-    }
-
-    fn visit_to_scrub(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: Visitor<'_>,
-    ) -> Result<bool, EngineError> {
-        self.call(|open| scrub::visit(&open.tree, from, to, visitor))
-    }
-
-    fn take_scrubbed(&self, file: FileId) -> bool {
-        let is_intact = self.call(|open| Ok(open.tree.scrubbed.take_intact(file)));
-        is_intact.unwrap_or(false)
-    }
-
-    fn take_suspect_file(&self) -> Option<FileId> {
-        self.call(|open| Ok(open.tree.scrubbed.take_suspect()))
-            .ok()?
-    }
-
-    fn check_file(&self, file: FileId) -> Result<u64, EngineError> {
-        self.call(|open| {
-            let version = open.tree.version();
-            version
-                .file(file)
-                .map_or(Ok(0), |file| checksums::check(&file, &version, &open.tree))
-        })
     }
 
     fn mark(&self) -> Result<Option<Mark>, EngineError> {
@@ -377,6 +303,14 @@ impl Engine for LsmEngine {
         let version = self.call(|open| Ok(open.tree.version())).ok()?;
         let tables = version.runs.iter().flat_map(|run| run.iter());
         Some(tables.map(|table| table.range_bytes(from, to)).sum())
+    }
+
+    fn compaction(&self) -> &dyn Compaction {
+        self
+    }
+
+    fn scrubbing(&self) -> &dyn Scrubbing {
+        self
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -424,6 +358,84 @@ impl Engine for LsmEngine {
                 CLOSE_WAIT_MAX.as_secs()
             ))),
         }
+    }
+}
+
+impl Compaction for LsmEngine {
+    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
+        self.change(|tree| {
+            if !tree.version().notes.has_new_format {
+                tree.commit_notes(|version, _| {
+                    version.notes.has_new_format = true;
+                    version.notes.unconverted = version.files().map(|file| file.id()).collect();
+                })?;
+            }
+            self.control.recode.get_or_init(|| recode);
+            Ok(())
+        })
+    }
+
+    fn backlog(&self) -> Backlog {
+        // This is known before compaction has looked at the files.
+        let unconverted_bytes = self.call(|open| Ok(open.tree.view().unconverted_bytes));
+        Backlog {
+            unconverted_bytes: unconverted_bytes.unwrap_or(0),
+            ..*self.control.backlog.lock()
+        }
+    }
+
+    fn set_pace(&self, pace: Arc<dyn Pace>) {
+        self.control.pace.get_or_init(|| pace);
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.health.is_compacting()
+    }
+}
+
+impl Scrubbing for LsmEngine {
+    fn has_met_damage(&self) -> bool {
+        self.health.has_met_damage()
+    }
+
+    fn trust(&self) -> Trust {
+        self.health.trust()
+    }
+
+    fn files(&self) -> Result<Vec<FileId>, EngineError> {
+        self.call(|open| {
+            let files = Vec::from_iter(open.tree.version().files().map(|file| file.id()));
+            open.tree.scrubbed.retain(&files);
+            Ok(files)
+        })
+    }
+
+    fn check_file(&self, file: FileId) -> Result<u64, EngineError> {
+        self.call(|open| {
+            let version = open.tree.version();
+            version
+                .file(file)
+                .map_or(Ok(0), |file| checksums::check(&file, &version, &open.tree))
+        })
+    }
+
+    fn visit_to_scrub(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: Visitor<'_>,
+    ) -> Option<Result<bool, EngineError>> {
+        Some(self.call(|open| scrub::visit(&open.tree, from, to, visitor)))
+    }
+
+    fn take_scrubbed(&self, file: FileId) -> bool {
+        let is_intact = self.call(|open| Ok(open.tree.scrubbed.take_intact(file)));
+        is_intact.unwrap_or(false)
+    }
+
+    fn take_suspect_file(&self) -> Option<FileId> {
+        self.call(|open| Ok(open.tree.scrubbed.take_suspect()))
+            .ok()?
     }
 }
 

@@ -22,7 +22,9 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::directory::sync_directory;
-use super::{Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Snapshot, Trust, Visitor};
+use super::{
+    Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Scrubbing, Snapshot, Trust, Visitor,
+};
 
 /// Says that a process has used the directory: whatever it held is gone.
 const USED_MARKER: &str = "MEMORY-ENGINE-WAS-HERE";
@@ -346,14 +348,6 @@ impl Engine for MemoryEngine {
         Ok(())
     }
 
-    fn has_met_damage(&self) -> bool {
-        self.trust() != Trust::Full
-    }
-
-    fn trust(&self) -> Trust {
-        self.content.faults.lock().trust
-    }
-
     fn range_bytes(&self, from: &[u8], to: &[u8]) -> Option<u64> {
         let map = self.content.map.read();
         let pairs = map
@@ -366,6 +360,10 @@ impl Engine for MemoryEngine {
         )
     }
 
+    fn scrubbing(&self) -> &dyn Scrubbing {
+        self
+    }
+
     fn disk_bytes(&self) -> u64 {
         self.content.bytes.load(Ordering::Relaxed)
     }
@@ -373,6 +371,16 @@ impl Engine for MemoryEngine {
     fn close(&self) -> Result<(), EngineError> {
         self.closed.store(true, Ordering::SeqCst);
         Ok(())
+    }
+}
+
+impl Scrubbing for MemoryEngine {
+    fn has_met_damage(&self) -> bool {
+        self.trust() != Trust::Full
+    }
+
+    fn trust(&self) -> Trust {
+        self.content.faults.lock().trust
     }
 }
 

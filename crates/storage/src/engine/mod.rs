@@ -29,8 +29,11 @@
 //!
 //! While an ingestion is running, a reader may see any part of its run already, key by key whole:
 //! for each key the old value or the new one, never anything else.
+//!
+//! [`Engine`] has what both engines on disk provide. Only the default engine also lets the store
+//! steer its [`Compaction`], and checks whole files for the scrub ([`Scrubbing`]).
 
-mod backlog;
+mod compaction;
 mod directory;
 mod kind;
 #[cfg(feature = "engine-leveldb")]
@@ -42,19 +45,19 @@ mod on_disk;
 mod purging;
 mod read_pool;
 mod reopen;
+mod scrubbing;
 
 #[cfg(test)]
 mod tests;
-
-use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_disk::{Shortage, is_media_error};
 use mds_types::format::NEWER;
 
-use crate::pace::Pace;
+use self::compaction::NoCompaction;
+use self::scrubbing::NoScrubbing;
 
-pub use self::backlog::Backlog;
+pub use self::compaction::{Backlog, Compaction, Recode};
 pub use self::kind::{
     CACHE_BYTES_DEFAULT, EngineKind, EngineOptions, UnknownEngine, open, open_with,
 };
@@ -66,6 +69,7 @@ pub use self::memory::MemoryEngine;
 pub use self::on_disk::EnginesOnDisk;
 pub(crate) use self::read_pool::ReadPool;
 pub use self::reopen::{Opener, ReopeningEngine};
+pub use self::scrubbing::{FileId, Scrubbing, Trust};
 
 /// Longest key that an engine takes, in bytes; a run with a longer one is refused. The store's keys
 /// are a client's key with a short prefix, well below.
@@ -79,9 +83,6 @@ pub type KeyRange = (Bytes, Bytes);
 
 /// Is shown a key and its value, and returns whether it wants the next pair.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], Bytes) -> bool;
-
-/// Gives a stored value its current form, or returns `None` to leave it as it is.
-pub type Recode = fn(&[u8]) -> Option<Bytes>;
 
 /// Why an engine failed.
 #[derive(Debug, thiserror::Error)]
@@ -194,25 +195,6 @@ pub trait Snapshot: Send + Sync {
     }
 }
 
-/// Whether a read that succeeds returns what was written. Ordinary damage does not change this,
-/// because the reads that meet it fail.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Trust {
-    /// Reads would report existing keys as absent, so all calls fail.
-    Unusable,
-    /// A file has changed in a way that reads may not notice. That may be a flipped bit in a
-    /// header, so calls go on. It may also be an older value, so the store reads only what has no
-    /// other copy, and a salvage keeps nothing.
-    Doubtful,
-    /// Nothing suggests otherwise.
-    #[default]
-    Full,
-}
-
-/// The number by which an engine knows one of its data files.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct FileId(pub u64);
-
 /// What a read may cost.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLimits {
@@ -304,77 +286,25 @@ pub trait Engine: Send + Sync + 'static {
     /// tombstone is an ordinary value, so only the caller knows that a purge would free space.
     fn note_superseded(&self, _bytes: u64) {}
 
-    /// Gives up compatibility with release 0.5.0, durably, and starts or resumes the conversion of
-    /// older files: in the background, each of their values passes through `recode`. The caller
-    /// repeats this after each start. An engine that has nothing to convert ignores it.
-    fn convert(&self, _recode: Recode) -> Result<(), EngineError> {
-        Ok(())
-    }
-
-    /// Its garbage and its compaction debt. It reads no file, and does not wait.
-    fn backlog(&self) -> Backlog {
-        Backlog::default()
-    }
-
-    /// Lets compaction pause between small pieces of its work. It is called once at most.
-    fn set_pace(&self, _pace: Arc<dyn Pace>) {}
-
     /// Whether the engine is behind with its background work, so that the flusher should wait.
     fn is_behind(&self) -> bool {
         false
-    }
-
-    /// Whether the engine is compacting now, so that a run that can wait had better wait.
-    fn is_compacting(&self) -> bool {
-        false
-    }
-
-    /// Whether compaction has met damage, which no caller has seen as an error.
-    fn has_met_damage(&self) -> bool {
-        false
-    }
-
-    /// What the checks of its files have shown so far.
-    fn trust(&self) -> Trust {
-        Trust::Full
-    }
-
-    /// The files that have a checksum of their whole content.
-    fn files(&self) -> Result<Vec<FileId>, EngineError> {
-        Ok(Vec::new())
-    }
-
-    /// Reads one of these files past all caches, and fails if it is damaged. Returns its length, or
-    /// zero if compaction has replaced it.
-    fn check_file(&self, _file: FileId) -> Result<u64, EngineError> {
-        Ok(0)
-    }
-
-    /// As [`Engine::visit`], for the pages of a scan in key order. It may check whole files with
-    /// the same reads.
-    fn visit_to_scrub(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: Visitor<'_>,
-    ) -> Result<bool, EngineError> {
-        self.visit(from, to, visitor)
-    }
-
-    /// Whether such pages have found a file intact since the last call for it.
-    fn take_scrubbed(&self, _file: FileId) -> bool {
-        false
-    }
-
-    /// A file that such pages have not found intact. [`Engine::check_file`] tells why.
-    fn take_suspect_file(&self) -> Option<FileId> {
-        None
     }
 
     /// An estimate of the size of the pairs with `from <= key < to`, if the engine has one. It
     /// reads no file.
     fn range_bytes(&self, _from: &[u8], _to: &[u8]) -> Option<u64> {
         None
+    }
+
+    /// Its compaction, if the store can watch and steer that.
+    fn compaction(&self) -> &dyn Compaction {
+        &NoCompaction
+    }
+
+    /// The checks of its whole files, if it has any.
+    fn scrubbing(&self) -> &dyn Scrubbing {
+        &NoScrubbing
     }
 
     /// Bytes on disk, roughly.

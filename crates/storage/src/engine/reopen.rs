@@ -31,7 +31,8 @@ use mds_disk::Shortage;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::{
-    Backlog, Engine, EngineError, FileId, KeyRange, Mark, Recode, RunItem, Snapshot, Trust, Visitor,
+    Backlog, Compaction, Engine, EngineError, FileId, KeyRange, Mark, Recode, RunItem, Scrubbing,
+    Snapshot, Trust, Visitor,
 };
 use crate::pace::Pace;
 
@@ -158,7 +159,7 @@ impl ReopeningEngine {
         if let Some(shortage) = *was_short {
             self.reopen(shortage)?;
             if let Some(recode) = self.recode.get() {
-                self.call(|engine| engine.convert(*recode))?;
+                self.call(|engine| engine.compaction().convert(*recode))?;
             }
             *was_short = None;
         }
@@ -183,7 +184,7 @@ impl ReopeningEngine {
         match std::mem::replace(&mut *current, Current::Closed(after)) {
             Current::Open(engine) => {
                 let closed = engine.close();
-                self.note_trust(engine.trust());
+                self.note_trust(engine.scrubbing().trust());
                 if let Err(error) = closed {
                     return Err(lost(&mut current, "closing failed", error));
                 }
@@ -208,7 +209,7 @@ impl ReopeningEngine {
                 }
                 self.pace
                     .get()
-                    .inspect(|pace| engine.set_pace(Arc::clone(pace)));
+                    .inspect(|pace| engine.compaction().set_pace(Arc::clone(pace)));
                 *current = Current::Open(engine);
                 Ok(())
             }
@@ -281,61 +282,8 @@ impl Engine for ReopeningEngine {
         self.glance(|engine| engine.note_superseded(bytes));
     }
 
-    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
-        self.change(|engine| engine.convert(recode))?;
-        self.recode.get_or_init(|| recode);
-        Ok(())
-    }
-
-    fn backlog(&self) -> Backlog {
-        self.glance(|engine| engine.backlog()).unwrap_or_default()
-    }
-
-    fn set_pace(&self, pace: Arc<dyn Pace>) {
-        let pace = self.pace.get_or_init(|| pace);
-        self.glance(|engine| engine.set_pace(pace.clone()));
-    }
-
     fn is_behind(&self) -> bool {
         self.glance(|engine| engine.is_behind()).unwrap_or(false)
-    }
-
-    fn is_compacting(&self) -> bool {
-        self.glance(|engine| engine.is_compacting()) == Some(true)
-    }
-
-    fn trust(&self) -> Trust {
-        self.note_trust(self.glance(|engine| engine.trust()).unwrap_or_default())
-    }
-
-    fn has_met_damage(&self) -> bool {
-        self.trust() != Trust::Full || self.glance(|engine| engine.has_met_damage()) == Some(true)
-    }
-
-    fn files(&self) -> Result<Vec<FileId>, EngineError> {
-        self.call(|engine| engine.files())
-    }
-
-    fn check_file(&self, file: FileId) -> Result<u64, EngineError> {
-        self.call(|engine| engine.check_file(file))
-    }
-
-    fn visit_to_scrub(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: Visitor<'_>,
-    ) -> Result<bool, EngineError> {
-        self.call(|engine| engine.visit_to_scrub(from, to, visitor))
-    }
-
-    fn take_scrubbed(&self, file: FileId) -> bool {
-        let is_intact = self.call(|engine| Ok(engine.take_scrubbed(file)));
-        is_intact.unwrap_or(false)
-    }
-
-    fn take_suspect_file(&self) -> Option<FileId> {
-        self.call(|engine| Ok(engine.take_suspect_file())).ok()?
     }
 
     fn mark(&self) -> Result<Option<Mark>, EngineError> {
@@ -348,6 +296,14 @@ impl Engine for ReopeningEngine {
 
     fn range_bytes(&self, from: &[u8], to: &[u8]) -> Option<u64> {
         self.glance(|engine| engine.range_bytes(from, to))?
+    }
+
+    fn compaction(&self) -> &dyn Compaction {
+        self
+    }
+
+    fn scrubbing(&self) -> &dyn Scrubbing {
+        self
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -364,5 +320,74 @@ impl Engine for ReopeningEngine {
             Current::Open(engine) => engine.close(),
             Current::Closed(_) | Current::Lost(_) => Ok(()),
         }
+    }
+}
+
+impl Compaction for ReopeningEngine {
+    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
+        self.change(|engine| engine.compaction().convert(recode))?;
+        self.recode.get_or_init(|| recode);
+        Ok(())
+    }
+
+    fn backlog(&self) -> Backlog {
+        self.glance(|engine| engine.compaction().backlog())
+            .unwrap_or_default()
+    }
+
+    fn set_pace(&self, pace: Arc<dyn Pace>) {
+        let pace = self.pace.get_or_init(|| pace);
+        self.glance(|engine| engine.compaction().set_pace(pace.clone()));
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.glance(|engine| engine.compaction().is_compacting()) == Some(true)
+    }
+}
+
+impl Scrubbing for ReopeningEngine {
+    fn has_met_damage(&self) -> bool {
+        self.trust() != Trust::Full
+            || self.glance(|engine| engine.scrubbing().has_met_damage()) == Some(true)
+    }
+
+    fn trust(&self) -> Trust {
+        self.note_trust(
+            self.glance(|engine| engine.scrubbing().trust())
+                .unwrap_or_default(),
+        )
+    }
+
+    fn files(&self) -> Result<Vec<FileId>, EngineError> {
+        self.call(|engine| engine.scrubbing().files())
+    }
+
+    fn check_file(&self, file: FileId) -> Result<u64, EngineError> {
+        self.call(|engine| engine.scrubbing().check_file(file))
+    }
+
+    fn visit_to_scrub(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: Visitor<'_>,
+    ) -> Option<Result<bool, EngineError>> {
+        self.call(|engine| {
+            engine
+                .scrubbing()
+                .visit_to_scrub(from, to, visitor)
+                .transpose()
+        })
+        .transpose()
+    }
+
+    fn take_scrubbed(&self, file: FileId) -> bool {
+        let is_intact = self.call(|engine| Ok(engine.scrubbing().take_scrubbed(file)));
+        is_intact.unwrap_or(false)
+    }
+
+    fn take_suspect_file(&self) -> Option<FileId> {
+        self.call(|engine| Ok(engine.scrubbing().take_suspect_file()))
+            .ok()?
     }
 }

@@ -4,8 +4,8 @@
 //!
 //! 1. Nothing is compressed or converted before [`Store::allow_compression`], so until then an
 //!    older release can open the store.
-//! 2. After each start, the flusher calls [`Engine::convert`](crate::Engine::convert) until that
-//!    has succeeded once. Only then does it ingest a compressed value.
+//! 2. After each start, the flusher calls [`convert`](crate::engine::Compaction::convert) until
+//!    that has succeeded once. Only then does it ingest a compressed value.
 //! 3. The engine does not convert later runs. So the manifest records the permission first, and the
 //!    flushes after a restart compress before the node has learnt the cluster's level. A lost
 //!    manifest costs only the space of those flushes.
@@ -70,7 +70,11 @@ impl Flusher {
     pub(super) fn begin_conversion(&self) -> Result<(), StoreError> {
         let shared = &*self.shared;
         shared.write_manifest(|_| true)?;
-        match shared.engine.convert(shared.options.compression.recode()) {
+        match shared
+            .engine
+            .compaction()
+            .convert(shared.options.compression.recode())
+        {
             // A failed write says nothing about the stored data.
             Err(error @ EngineError::Io(_)) => return Err(error.into()),
             converted => shared.noting_damage(None, converted)?,

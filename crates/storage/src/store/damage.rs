@@ -36,7 +36,13 @@ impl StoreReader {
     /// met none. The set is empty if only a flush, a compaction or a check of files has met it.
     pub fn damaged_partitions(&self) -> Option<BTreeSet<PartitionId>> {
         let read = self.shared.damaged.lock().clone();
-        read.or_else(|| self.shared.engine.has_met_damage().then(BTreeSet::new))
+        read.or_else(|| {
+            self.shared
+                .engine
+                .scrubbing()
+                .has_met_damage()
+                .then(BTreeSet::new)
+        })
     }
 
     /// Reads the engine's files from the disk, past all caches, and compares their checksums.
@@ -46,7 +52,7 @@ impl StoreReader {
     pub fn check_files(&self) -> Result<(), StoreError> {
         let mut first_error = None;
         // A later file may have damage that reads do not notice, so an error ends nothing.
-        for file in self.shared.engine.files()? {
+        for file in self.shared.engine.scrubbing().files()? {
             if let Err(error) = self.check_file(file) {
                 first_error.get_or_insert(error);
             }
@@ -60,7 +66,7 @@ impl StoreReader {
     pub(super) fn prove_intact(&self) -> Result<bool, StoreError> {
         let engine = &*self.shared.engine;
         self.check_files()?;
-        if engine.files()?.is_empty() {
+        if engine.scrubbing().files()?.is_empty() {
             return Ok(false);
         }
         let ledger = self.ledger();
@@ -76,12 +82,12 @@ impl StoreReader {
             decoded?;
         }
         self.shared.check_trusted()?;
-        Ok(!engine.has_met_damage())
+        Ok(!engine.scrubbing().has_met_damage())
     }
 
     /// Checks one of these files, and returns its length.
     pub(super) fn check_file(&self, file: FileId) -> Result<u64, StoreError> {
-        let checked = self.shared.engine.check_file(file);
+        let checked = self.shared.engine.scrubbing().check_file(file);
         self.shared.follow_trust();
         self.shared.noting_damage(None, checked)
     }

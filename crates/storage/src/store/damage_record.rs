@@ -124,7 +124,7 @@ impl Store {
         let partitions = self.reader().damaged_partitions()?;
         let disk = &*self.shared.disk;
         self.damage_record.update(disk, &partitions, mono_ns);
-        if self.shared.engine.trust() == Trust::Unusable {
+        if self.shared.engine.scrubbing().trust() == Trust::Unusable {
             self.shared.poison(
                 "a table of the engine was overwritten with another; without other replicas, \
                  restore a backup into an empty directory",

@@ -133,7 +133,7 @@ impl Flusher {
 
     /// Has the engine's compaction thread pause between small pieces of its work.
     pub fn set_compaction_pace(&self, pace: Arc<dyn Pace>) {
-        self.shared.engine.set_pace(pace);
+        self.shared.engine.compaction().set_pace(pace);
     }
 
     /// A small piece of a flush is done. When as many tables wait as may, the writer will wait too

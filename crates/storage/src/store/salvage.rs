@@ -20,7 +20,7 @@
 //! 4. Nothing is deleted. The old files move to [`aside_name`], and the node deletes that directory
 //!    after the refill.
 //! 5. Values are copied in their stored form. A copy with a compressed one is
-//!    [converted](Engine::convert) before the swap, as the original was.
+//!    [converted](crate::engine::Compaction::convert) before the swap, as the original was.
 
 mod walk;
 
@@ -212,7 +212,7 @@ impl Salvage<'_> {
         let ledger = store.shared.ledger.get();
         let here = ledger.partitions().filter(|(_, entry)| entry.is_indexed());
         let here = here.map(|(partition, _)| partition).collect();
-        let mut walk = if engine.trust() == Trust::Full {
+        let mut walk = if engine.scrubbing().trust() == Trust::Full {
             let damaged = store.reader().damaged_partitions().unwrap_or_default();
             begun.unwrap_or_else(|| Walk::new(&here, &damaged))
         } else {
@@ -285,7 +285,8 @@ impl Salvage<'_> {
         });
         copy.ingest(&mut pages.fuse().flatten())?;
         if has_compressed {
-            copy.convert(self.options.compression.recode())?;
+            copy.compaction()
+                .convert(self.options.compression.recode())?;
         }
         failure.map_or(Ok(()), Err)
     }

@@ -95,7 +95,10 @@ impl StoreReader {
         limit: usize,
         bytes_max: usize,
     ) -> Result<(Vec<Record>, bool), StoreError> {
-        let visit: Visit = |engine, from, to, visitor| engine.visit_to_scrub(from, to, visitor);
+        let visit: Visit = |engine, from, to, visitor| {
+            let visited = engine.scrubbing().visit_to_scrub(from, to, visitor);
+            visited.unwrap_or_else(|| engine.visit(from, to, visitor))
+        };
         self.page_through(visit, partition, after, limit, bytes_max)
     }
 

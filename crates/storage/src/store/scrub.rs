@@ -331,7 +331,7 @@ impl Scrub {
                 }
                 Err(error) => return Err(error),
             }
-            while let Some(file) = reader.shared.engine.take_suspect_file() {
+            while let Some(file) = reader.shared.engine.scrubbing().take_suspect_file() {
                 step.check_file(reader, file)?;
             }
         }
@@ -391,7 +391,7 @@ impl Scrub {
             .filter(|(_, entry)| entry.state == PartitionState::Held)
             .map(|(partition, _)| partition)
             .collect();
-        let mut files = reader.shared.engine.files()?;
+        let mut files = reader.shared.engine.scrubbing().files()?;
         files.retain(|file| {
             let index = file.0.checked_rem(held.len() as u64);
             index.is_some_and(|index| held[index as usize] == self.partition)
@@ -411,7 +411,7 @@ impl Scrub {
             self.stage = Stage::Records { after };
             return Ok(());
         };
-        if !reader.shared.engine.take_scrubbed(file) {
+        if !reader.shared.engine.scrubbing().take_scrubbed(file) {
             step.check_file(reader, file)?;
         }
         self.stage = Stage::Files { left };

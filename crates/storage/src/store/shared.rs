@@ -499,7 +499,7 @@ impl Shared {
             run_files: runs.len() as u64,
             run_bytes: runs.iter().map(|info| info.bytes).sum(),
             engine_bytes: self.engine.disk_bytes(),
-            backlog: self.engine.backlog(),
+            backlog: self.engine.compaction().backlog(),
             poisoned: self.is_poisoned(),
             damaged_partitions: self.damaged.lock().iter().flatten().count() as u64,
         }

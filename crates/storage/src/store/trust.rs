@@ -45,7 +45,7 @@ impl Shared {
 
     /// Fails if the engine may return older values, whether or not it is the only copy.
     pub(super) fn check_trusted(&self) -> Result<(), StoreError> {
-        if self.engine.trust() != Trust::Full {
+        if self.engine.scrubbing().trust() != Trust::Full {
             return Err(doubt().into());
         }
         Ok(())
@@ -55,7 +55,7 @@ impl Shared {
     pub(super) fn follow_trust(&self) {
         let permission = &self.read_permission;
         let is_only_copy = permission.is_only_copy.lock();
-        let is_refused = !*is_only_copy && self.engine.trust() != Trust::Full;
+        let is_refused = !*is_only_copy && self.engine.scrubbing().trust() != Trust::Full;
         let was_refused = permission.is_refused.swap(is_refused, Ordering::AcqRel);
         if is_refused && !was_refused {
             let ledger = self.ledger.get();

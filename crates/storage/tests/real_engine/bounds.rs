@@ -16,11 +16,12 @@ impl Driver {
     /// much CPU time its thread gets.
     pub(crate) fn await_compaction(&self) {
         eventually(|| {
-            let backlog = self.engine().backlog();
+            let backlog = self.engine().compaction().backlog();
             // The conversion waits for a pin, instead of making a second copy of its blob files.
             let is_converting =
                 self.is_upgraded() && self.pins.is_empty() && backlog.unconverted_bytes > 0;
-            if backlog.debt_bytes > 0 || is_converting || self.engine().is_compacting() {
+            if backlog.debt_bytes > 0 || is_converting || self.engine().compaction().is_compacting()
+            {
                 return Err(format!("compaction does not rest: {backlog:?}"));
             }
             Ok(())
@@ -44,7 +45,7 @@ impl Driver {
             used / KIB,
             self.pins.len(),
             allowed / KIB,
-            self.engine().backlog(),
+            self.engine().compaction().backlog(),
         ))
     }
 }

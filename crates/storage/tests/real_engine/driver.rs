@@ -201,7 +201,7 @@ impl Driver {
                 if matches!(worked, Ok(false)) && self.store().wants_flush() {
                     return Err(format!(
                         "a flush still waits: {:?}",
-                        self.engine().backlog()
+                        self.engine().compaction().backlog()
                     ));
                 }
                 Ok(())

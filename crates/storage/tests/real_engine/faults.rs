@@ -57,7 +57,7 @@ impl Driver {
     /// and the next one reopens the engine.
     fn resume(&mut self) {
         eventually(|| {
-            if self.engine().is_compacting() {
+            if self.engine().compaction().is_compacting() {
                 return Err("the compaction that began on the full disk still runs".to_owned());
             }
             Ok(())

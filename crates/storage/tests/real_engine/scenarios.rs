@@ -223,7 +223,7 @@ pub(crate) fn deletions_free_a_full_disk(setup: Setup) {
         only_full(driver.flush())?;
         let used = driver.disk.used_bytes();
         if used > before * 7 / 10 {
-            let backlog = driver.engine().backlog();
+            let backlog = driver.engine().compaction().backlog();
             return Err(format!(
                 "{used} of {before} bytes of {sizes:?} values remain; {free} were free: {backlog:?}"
             ));

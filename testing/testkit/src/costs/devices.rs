@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_disk::{Capacity, Disk, DiskFile, FaultyDisk};
 use mds_storage::engine::{
-    Engine, EngineError, KeyRange, Mark, MemoryEngine, RunItem, Snapshot, Trust, Visitor,
+    Engine, EngineError, KeyRange, Mark, MemoryEngine, RunItem, Scrubbing, Snapshot, Visitor,
 };
 
 use crate::allocations::elsewhere;
@@ -162,12 +162,8 @@ impl Engine for Metered<MemoryEngine> {
         self.0.is_behind()
     }
 
-    fn has_met_damage(&self) -> bool {
-        self.0.has_met_damage()
-    }
-
-    fn trust(&self) -> Trust {
-        self.0.trust()
+    fn scrubbing(&self) -> &dyn Scrubbing {
+        self.0.scrubbing()
     }
 
     fn range_bytes(&self, from: &[u8], to: &[u8]) -> Option<u64> {

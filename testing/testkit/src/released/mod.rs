@@ -172,8 +172,8 @@ pub fn convert(data: &Path) {
         lab::wait_until("the conversion has ended", || {
             while store.flusher().work().unwrap() {}
             !store.wants_flush()
-                && engine.backlog().unconverted_bytes == 0
-                && !engine.is_compacting()
+                && engine.compaction().backlog().unconverted_bytes == 0
+                && !engine.compaction().is_compacting()
         });
     });
 }

@@ -251,7 +251,7 @@ mod tests {
     use super::super::LsmEngine;
     use super::super::limits::SEPARATED_BYTES_MIN;
     use super::*;
-    use crate::engine::{Engine, FileId};
+    use crate::engine::{Engine, FileId, Scrubbing};
 
     fn check_all_parts(engine: &LsmEngine) -> Result<(), EngineError> {
         engine.call(|open| {

@@ -150,7 +150,7 @@ impl Scrubbed {
     }
 }
 
-/// [`Engine::visit_to_scrub`](crate::engine::Engine::visit_to_scrub).
+/// [`Scrubbing::visit_to_scrub`](crate::engine::Scrubbing::visit_to_scrub).
 pub(super) fn visit(
     tree: &Tree,
     from: &[u8],

@@ -515,7 +515,7 @@ fn a_snapshot_shows_its_instant_until_the_engine_is_closed(kind: EngineKind) {
     }
     drop(snapshots.remove(2));
     let deadline = Instant::now() + PATIENCE;
-    while engine.is_compacting() || engine.is_behind() {
+    while engine.compaction().is_compacting() || engine.is_behind() {
         assert!(Instant::now() < deadline, "compaction never ends");
         thread::sleep(Duration::from_millis(5));
     }
@@ -790,8 +790,8 @@ fn a_reopened_engine_is_trusted_no_more_than_before() {
     memory.set_full(false);
     ingest(&engine, &run).unwrap();
     assert_eq!(engine.reopenings(), 1);
-    assert_eq!(engine.trust(), Trust::Doubtful);
-    assert!(engine.has_met_damage());
+    assert_eq!(engine.scrubbing().trust(), Trust::Doubtful);
+    assert!(engine.scrubbing().has_met_damage());
 }
 
 /// Wherever in a run the room ends: reads go on, and the same run, once there is room, is taken by

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::engine::{
-    EngineError, FileId, KeyRange, Mark, ReadLimits, Recode, RunItem, Snapshot, Trust,
+    Compaction, EngineError, FileId, KeyRange, Mark, ReadLimits, Recode, RunItem, Scrubbing,
+    Snapshot, Trust,
 };
 
 /// When the watcher is called.
@@ -112,6 +113,24 @@ impl Engine for Watched {
         (limits.may_wait || self.never_waits.load(Relaxed)).then(|| self.get(key).ok())?
     }
 
+    fn compaction(&self) -> &dyn Compaction {
+        self
+    }
+
+    fn scrubbing(&self) -> &dyn Scrubbing {
+        self
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.engine.disk_bytes()
+    }
+
+    fn close(&self) -> Result<(), EngineError> {
+        self.engine.close()
+    }
+}
+
+impl Compaction for Watched {
     fn convert(&self, recode: Recode) -> Result<(), EngineError> {
         if self.lacks_room_to_convert.load(Relaxed) {
             return Err(EngineError::Io(std::io::ErrorKind::StorageFull.into()));
@@ -119,9 +138,11 @@ impl Engine for Watched {
         self.recodes.lock().push(recode);
         Ok(())
     }
+}
 
+impl Scrubbing for Watched {
     fn trust(&self) -> Trust {
-        self.engine.trust()
+        self.engine.scrubbing().trust()
     }
 
     fn files(&self) -> Result<Vec<FileId>, EngineError> {
@@ -134,13 +155,5 @@ impl Engine for Watched {
             return Err(EngineError::Corrupt("a wrong checksum".to_owned()));
         }
         Ok(1)
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.engine.disk_bytes()
-    }
-
-    fn close(&self) -> Result<(), EngineError> {
-        self.engine.close()
     }
 }

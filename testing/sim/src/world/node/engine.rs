@@ -17,7 +17,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use mds_disk::{Disk, FaultyDisk};
 use mds_storage::engine::{
-    Engine, EngineError, KeyRange, Mark, MemoryEngine, Recode, RunItem, Snapshot, Visitor,
+    Compaction, Engine, EngineError, KeyRange, Mark, MemoryEngine, Recode, RunItem, Snapshot,
+    Visitor,
 };
 use mds_storage::store::Flusher;
 use mds_storage::stored::is_compressed;
@@ -89,11 +90,6 @@ impl Engine for EngineOnDisk {
         self.engine.ingest(&mut items.into_iter())
     }
 
-    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
-        self.write_run()?;
-        self.engine.convert(recode)
-    }
-
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.engine.get(key)
     }
@@ -137,11 +133,22 @@ impl Engine for EngineOnDisk {
         self.engine.set_mark(mark)
     }
 
+    fn compaction(&self) -> &dyn Compaction {
+        self
+    }
+
     fn disk_bytes(&self) -> u64 {
         self.engine.disk_bytes()
     }
 
     fn close(&self) -> Result<(), EngineError> {
         self.engine.close()
+    }
+}
+
+impl Compaction for EngineOnDisk {
+    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
+        self.write_run()?;
+        self.engine.compaction().convert(recode)
     }
 }

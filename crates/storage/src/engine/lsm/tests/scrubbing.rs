@@ -17,10 +17,11 @@ fn scrub(engine: &LsmEngine, seed: u64, overlap_max: u64) -> Result<Pairs, Engin
             .last()
             .map_or(Vec::new(), |(key, _)| [&key[..], &[0]].concat());
         let end = pairs.len() + 200 + random.below(200) as usize;
-        let has_more = engine.visit_to_scrub(&from, b"z", &mut |key, value| {
+        let visited = engine.visit_to_scrub(&from, b"z", &mut |key, value| {
             pairs.push((Bytes::copy_from_slice(key), value));
             pairs.len() < end
-        })?;
+        });
+        let has_more = visited.unwrap()?;
         if !has_more {
             return Ok(pairs);
         }
@@ -85,7 +86,7 @@ fn a_scan_that_has_left_out_a_part_of_a_file_or_has_ended_early_replaces_no_chec
             count += 1;
             true
         });
-        assert!(!visited.unwrap());
+        assert!(!visited.unwrap().unwrap());
         count
     };
     assert_eq!(count(0..5_000), 5_000);
