@@ -36,6 +36,7 @@ mod hashes;
 mod health;
 mod limits;
 mod lookup;
+mod manual;
 mod output;
 mod probes;
 mod sample;
@@ -62,9 +63,11 @@ use bytes::Bytes;
 use fjall::{LsmError, SeqNo};
 use parking_lot::{Mutex, RwLock};
 
+pub use self::compaction::CompactionStep;
 use self::compaction::{Compactor, Control};
 use self::health::Health;
 use self::lookup::Wait;
+pub use self::manual::ManualCompaction;
 use self::output::Output;
 use self::probes::Probes;
 use self::snapshot::{LsmSnapshot, live_entries};
@@ -120,7 +123,10 @@ impl LsmEngine {
     }
 
     /// Opens the engine without its compaction thread.
-    fn open_idle(path: &Path, options: &EngineOptions) -> Result<LsmEngine, EngineError> {
+    ///
+    /// # Errors
+    /// As [`LsmEngine::open`].
+    pub fn open_idle(path: &Path, options: &EngineOptions) -> Result<LsmEngine, EngineError> {
         let database = database::open(path)?;
         let health = Arc::new(Health::default());
         let tree = Tree::open(database.keyspace.clone(), options, Arc::clone(&health))?;

@@ -98,6 +98,19 @@ pub(super) enum Next {
     Rest(Option<Instant>),
 }
 
+/// What a step does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CompactionStep {
+    /// It lists tables in an older run, without rewriting them.
+    Move,
+    /// It rewrites tables.
+    Merge,
+    /// It writes the live values of blob files again.
+    Relocation,
+    /// A merge or a relocation that converts its inputs.
+    Conversion,
+}
+
 /// The state of compaction. All of it can be lost.
 pub(super) struct Compactor {
     tree: Arc<Tree>,
@@ -116,6 +129,8 @@ pub(super) struct Compactor {
     relocated: BTreeMap<FileId, SeqNo>,
     /// See [`Shape::does_conversion_shrink`].
     does_conversion_shrink: bool,
+    /// Hears of each step before it begins.
+    pub(super) on_step: Box<dyn Fn(CompactionStep) + Send>,
 }
 
 impl Compactor {
@@ -135,6 +150,7 @@ impl Compactor {
             reduced_room: None,
             relocated: BTreeMap::new(),
             does_conversion_shrink: true,
+            on_step: Box::new(|_| {}),
         }
     }
 
@@ -341,6 +357,12 @@ impl Compactor {
             &step.inputs,
             may_pause,
         );
+        (self.on_step)(match step.action {
+            Action::Move { .. } => CompactionStep::Move,
+            _ if running.converts() => CompactionStep::Conversion,
+            Action::Sink { .. } | Action::Merge { .. } => CompactionStep::Merge,
+            Action::Relocate => CompactionStep::Relocation,
+        });
         match &step.action {
             Action::Move { run } => running.move_to(*run),
             Action::Sink {

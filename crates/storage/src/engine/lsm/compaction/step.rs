@@ -178,6 +178,10 @@ impl<'a> Running<'a> {
         last_error.map_or(Ok(()), |error| Err(Interrupted::Damage(damaged, error)))
     }
 
+    pub(super) fn converts(&self) -> bool {
+        self.recode.is_some()
+    }
+
     /// The new form of a value, if this step changes it.
     pub(super) fn convert(&mut self, value: &[u8]) -> Option<Bytes> {
         let converted = self.recode?(value)?;
