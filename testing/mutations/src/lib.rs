@@ -7,6 +7,8 @@
 //! Only tests and the simulator depend on this crate, so a new entry does not rebuild the database.
 //! `tests/names.rs` checks that the source and the catalogue have the same names.
 
+pub mod engine;
+
 use mds_types::mutation;
 pub use mds_types::mutation::ARE_PLANTED;
 

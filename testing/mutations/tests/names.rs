@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use mds_mutations::Mutation;
+use mds_mutations::engine::EngineBug;
 
 /// These have the macro's name in strings.
 const NOT_SEARCHED: [&str; 3] = [
@@ -47,7 +48,8 @@ fn the_source_and_the_catalogue_name_the_same_bugs() {
         .flat_map(|folder| planted_in(&root.join(folder)))
         .collect();
     let names = Mutation::ALL.iter().map(|bug| bug.name().to_owned());
-    let listed: BTreeSet<_> = names.collect();
+    let engine_names = EngineBug::ALL.iter().map(|bug| bug.name().to_owned());
+    let listed: BTreeSet<_> = names.chain(engine_names).collect();
     let unlisted = &planted - &listed;
     assert!(unlisted.is_empty(), "not in `Mutation`: {unlisted:?}");
     let unplanted = &listed - &planted;

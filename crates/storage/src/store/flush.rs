@@ -271,6 +271,9 @@ impl Flusher {
             drop(changes);
         }
 
+        planted!(ManifestReplacedLate => {
+            return self.remove_segment(table).and_then(|()| shared.write_manifest(|_| true));
+        });
         shared.write_manifest(|_| true)?;
         planted!(SegmentDroppedFirst => Ok(()), else self.remove_segment(table))
     }

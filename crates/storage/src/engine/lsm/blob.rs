@@ -20,6 +20,7 @@ use lsm_tree::coding::Encode;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, DataBlock};
 use lsm_tree::{CompressionType, DescriptorTable, InternalValue, SeqNo, Slice, ValueType};
+use mds_types::planted;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use super::data_file::descriptor_key;
@@ -347,7 +348,9 @@ impl BlobWriter {
             BlockType::Meta,
             CompressionType::None,
         )?;
-        Ok(self.archive.into_inner()?.get_ref().sync_all()?)
+        let file = self.archive.into_inner()?;
+        planted!(BlobFileNotSynced => return Ok(()));
+        Ok(file.get_ref().sync_all()?)
     }
 }
 

@@ -12,6 +12,7 @@ use std::fs::File;
 use lsm_tree::table::Writer;
 use lsm_tree::{InternalValue, SeqNo, Slice, ValueType};
 use mds_disk::Shortage;
+use mds_types::planted;
 
 use super::BLOBS_DIRECTORY;
 use super::blob::{BlobRef, BlobWriter};
@@ -221,7 +222,9 @@ impl<'a> Output<'a> {
         };
         let number = writer.number;
         writer.finish()?;
-        (self.tree.folder.sync_names)(&self.tree.folder.path.join(BLOBS_DIRECTORY))?;
+        if !planted!(BlobNameNotSynced) {
+            (self.tree.folder.sync_names)(&self.tree.folder.path.join(BLOBS_DIRECTORY))?;
+        }
         let unchecked = self.tree.folder.open_blob_file(number, 0)?;
         let checksum = self.read_back(&DataFile::Blobs(unchecked))?;
         self.finished_blob_files.push(Finished { number, checksum });

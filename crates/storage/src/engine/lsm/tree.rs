@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lsm_tree::SeqNo;
+use mds_types::planted;
 use parking_lot::{Mutex, RwLock};
 
 use super::confirmed::Confirmed;
@@ -87,6 +88,7 @@ impl Tree {
     }
 
     fn remove_unlisted(&self) -> Result<(), EngineError> {
+        planted!(UnlistedFilesKept => return Ok(()));
         let version = self.version();
         let path = &self.folder.path;
         let listed: HashSet<FileId> = version.files().map(|file| file.id()).collect();
@@ -197,14 +199,18 @@ impl Tree {
         let path = &self.folder.path;
         let prepared = versions::prepare(path, version.number, &version.to_file().encode()?)?;
         output.keep();
+        let replaced = || earlier.files().filter(|file| !listed.contains(&file.id()));
+        planted!(OldFileListDeletedEarly => versions::remove(path, earlier.number));
+        planted!(InputsDeletedEarly => for file in replaced() {
+            self.folder.remove(file.id())?;
+        });
         if let Err(error) = prepared.make_current() {
             self.health.fail("replacing the list of tables", &error);
             return Err(error);
         }
         versions::remove(path, earlier.number);
         self.show(Arc::new(version));
-        let replaced = earlier.files().filter(|file| !listed.contains(&file.id()));
-        self.replaced.lock().extend(replaced);
+        self.replaced.lock().extend(replaced());
         Ok(())
     }
 

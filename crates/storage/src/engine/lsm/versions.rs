@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use bytes::{Buf, BufMut};
+use mds_types::planted;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::version_file::VersionFile;
@@ -106,16 +107,23 @@ pub(super) fn prepare<'a>(
     ] {
         let mut file = fs::File::create(path)?;
         file.write_all(bytes)?;
+        planted!(FileListNotSynced => continue);
         file.sync_all()?;
     }
-    sync_directory(keyspace)?;
+    if !planted!(FileListNameNotSynced) {
+        sync_directory(keyspace)?;
+    }
     Ok(Prepared { keyspace })
 }
 
 impl Prepared<'_> {
     /// After an error, it is unknown which version a restart finds.
     pub(super) fn make_current(self) -> Result<(), EngineError> {
-        fs::rename(self.keyspace.join(NEXT), self.keyspace.join(CURRENT))?;
+        let next = self.keyspace.join(NEXT);
+        let current = self.keyspace.join(CURRENT);
+        planted!(CurrentOverwritten => fs::write(&current, fs::read(&next)?)?);
+        fs::rename(next, current)?;
+        planted!(CommitNotSynced => return Ok(()));
         Ok(sync_directory(self.keyspace)?)
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use lsm_tree::merge::Merger;
 use lsm_tree::{InternalValue, SeqNo, Slice, ValueType};
+use mds_types::planted;
 
 use super::newer_keys::NewerKeys;
 use super::scan::RunScan;
@@ -135,7 +136,7 @@ impl Running<'_> {
             while needed_removals < NEEDED_REMOVALS_MAX
                 && kept.last().is_some_and(|(oldest, _)| oldest.is_tombstone())
             {
-                if self.may_be_beneath(&key, target) {
+                if self.may_be_beneath(&key, target) && !planted!(RemovalDroppedEarly) {
                     needed_removals += 1;
                     break;
                 }

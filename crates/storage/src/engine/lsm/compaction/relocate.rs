@@ -15,6 +15,7 @@ use std::io::BufReader;
 use std::sync::Arc;
 
 use lsm_tree::{SeqNo, Slice};
+use mds_types::planted;
 
 use super::step::{Interrupted, Running};
 use crate::engine::lsm::blob::BlobRef;
@@ -44,6 +45,9 @@ impl Running<'_> {
                     .blob_files
                     .retain(|number, _| !self.inputs.contains(&blob_file_id(*number)));
             }
+            planted!(RelocationHidesFlush => {
+                return output.insert_run(version, version.runs.len(), self.seqno);
+            });
             output.insert_run(version, self.view.version.runs.len(), self.seqno)
         })?)
     }
