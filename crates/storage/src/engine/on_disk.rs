@@ -60,6 +60,8 @@ impl Engines for EnginesOnDisk {
         if copy.try_exists()? {
             if !aside.join(ENGINE_DIR).try_exists()? {
                 fs::create_dir_all(&aside)?;
+                // A loss of power must not take the directory after the engine has moved into it.
+                sync_directory(&self.root)?;
                 fs::rename(&engine, aside.join(ENGINE_DIR))?;
             }
             sync_directory(&aside)?;
