@@ -183,6 +183,12 @@ fn no_crash_leaves_half_of_a_pair_or_a_loose_end() {
     assert!(torn > sweep::share(50), "{torn} pairs were lost");
 }
 
+/// The CPU time of this thread. Unlike the time of day, it stands still while others run.
+fn cpu_time() -> std::time::Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.try_into().unwrap()
+}
+
 /// What a vote costs grows with its keys, not with their square.
 #[test]
 fn thousands_of_keys_are_tied_as_quickly_as_few() {
@@ -192,12 +198,12 @@ fn thousands_of_keys_are_tied_as_quickly_as_few() {
             .collect();
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         let mut store = Bench::new().open();
-        let began = std::time::Instant::now();
+        let began = cpu_time();
         for hlc in [110, 120] {
             assert!(is_promised(&ask(&mut store, &keys, hlc)));
             store_joint(&mut store, &keys, &keys, hlc);
         }
-        began.elapsed()
+        cpu_time() - began
     };
     let best = |count| (0..3).map(|_| elapsed(count)).min().unwrap();
     let (few, many) = (best(500), best(8_000));
