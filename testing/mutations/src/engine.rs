@@ -29,6 +29,8 @@ macro_rules! engine_bugs {
 }
 
 engine_bugs! {
+    /// The engine's directory is not synced after its creation.
+    CreationNotSynced,
     /// The content of a blob file is not synced.
     BlobFileNotSynced,
     /// The directory of the blob files is not synced.

@@ -1,10 +1,11 @@
-//! The default engine: an LSM tree with key-value separation (WiscKey: Lu et al., FAST 2016), in
-//! the file format of [fjall](https://github.com/fjall-rs/fjall).
+//! The default engine: our own LSM tree with key-value separation (WiscKey: Lu et al., FAST 2016).
+//! Settings and data directories call it `fjall`, because it has the file format of
+//! [fjall](https://github.com/fjall-rs/fjall).
 //!
-//! fjall's library lsm-tree writes and reads the tables, with their blocks, indexes and filters.
-//! This module decides which files exist. The library's own tree takes no compaction strategy of
-//! ours, frees a blob file only in a merge of all tables that refer to it, and keeps the files of
-//! every version since its oldest snapshot. With it, space has no bound under steady writes.
+//! That project's library lsm-tree writes and reads the tables, with their blocks, indexes and
+//! filters. All else is here. The library's own tree takes no compaction strategy of ours, frees a
+//! blob file only in a merge of all tables that refer to it, and keeps the files of every version
+//! since its oldest snapshot. With it, space has no bound under steady writes.
 //!
 //! | Part | Modules |
 //! |---|---|
@@ -60,7 +61,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fjall::{LsmError, SeqNo};
+use lsm_tree::{Error as LsmError, SeqNo};
 use parking_lot::{Mutex, RwLock};
 
 pub use self::compaction::CompactionStep;
@@ -90,7 +91,7 @@ const KEYSPACES_DIRECTORY: &str = "keyspaces";
 const TABLES_DIRECTORY: &str = "tables";
 const BLOBS_DIRECTORY: &str = "blobs";
 
-/// A fjall database with one keyspace.
+/// See the module.
 pub struct LsmEngine {
     /// `None` once closed. Calls hold the read side while they run.
     open: Arc<RwLock<Option<Open>>>,
@@ -320,7 +321,6 @@ impl Engine for LsmEngine {
     }
 
     fn disk_bytes(&self) -> u64 {
-        // Without fjall's journal, which is an empty sparse file.
         self.call(|open| Ok(open.tree.view().disk_bytes))
             .unwrap_or(0)
     }
@@ -333,7 +333,7 @@ impl Engine for LsmEngine {
             .map(|mut open| open.take())
         else {
             return Err(EngineError::Stopped(format!(
-                "fjall was not closed: calls are still running after {} s",
+                "the engine was not closed: calls are still running after {} s",
                 CLOSE_WAIT_MAX.as_secs()
             )));
         };
@@ -359,8 +359,8 @@ impl Engine for LsmEngine {
                 "the compaction thread panicked".to_owned(),
             )),
             Err(_) => Err(EngineError::Stopped(format!(
-                "fjall's threads did not stop within {} s; all flushed data is durable, so the \
-                 process can be stopped",
+                "the engine's threads did not stop within {} s; all flushed data is durable, so \
+                 the process can be stopped",
                 CLOSE_WAIT_MAX.as_secs()
             ))),
         }
@@ -448,12 +448,12 @@ impl Scrubbing for LsmEngine {
 impl Drop for LsmEngine {
     fn drop(&mut self) {
         if let Err(error) = self.close() {
-            tracing::warn!(%error, "cannot close the fjall engine");
+            tracing::warn!(%error, "cannot close the engine");
         }
     }
 }
 
-/// Runs one call on the open database; a panic within fjall becomes an error.
+/// Runs one call on the open database; a panic within lsm-tree becomes an error.
 fn call<T>(
     open: &RwLock<Option<Open>>,
     health: &Health,
@@ -481,8 +481,12 @@ fn unwound_as<T>(
     operation: impl FnOnce() -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
     // A panic leaves nothing half-done, because a version changes only by its commit.
-    catch_unwind(AssertUnwindSafe(operation))
-        .unwrap_or_else(|panic| Err(panicked(format!("fjall panicked: {}", panic_text(&*panic)))))
+    catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|panic| {
+        Err(panicked(format!(
+            "the engine panicked: {}",
+            panic_text(&*panic)
+        )))
+    })
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {
@@ -493,25 +497,13 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .unwrap_or("no message")
 }
 
-impl From<fjall::Error> for EngineError {
-    fn from(error: fjall::Error) -> EngineError {
-        match error {
-            fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) => {
-                EngineError::Io(error)
-            }
-            fjall::Error::InvalidVersion(_)
-            | fjall::Error::Storage(LsmError::InvalidVersion(_)) => EngineError::newer(),
-            fjall::Error::Locked => {
-                EngineError::Stopped("another process has this fjall database open".to_owned())
-            }
-            other => EngineError::Corrupt(other.to_string()),
-        }
-    }
-}
-
 impl From<LsmError> for EngineError {
     fn from(error: LsmError) -> EngineError {
-        fjall::Error::from(error).into()
+        match error {
+            LsmError::Io(error) => EngineError::Io(error),
+            LsmError::InvalidVersion(_) => EngineError::newer(),
+            other => EngineError::Corrupt(other.to_string()),
+        }
     }
 }
 

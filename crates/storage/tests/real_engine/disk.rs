@@ -99,7 +99,6 @@ pub(crate) fn files_below(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Copies a directory. Files without any blocks, such as fjall's journal, stay sparse.
 pub(crate) fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -108,11 +107,6 @@ pub(crate) fn copy_directory(from: &Path, to: &Path) {
         let target = to.join(entry.file_name());
         if metadata.is_dir() {
             copy_directory(&entry.path(), &target);
-        } else if metadata.blocks() == 0 && metadata.len() > MIB {
-            File::create(target)
-                .unwrap()
-                .set_len(metadata.len())
-                .unwrap();
         } else {
             fs::copy(entry.path(), target).unwrap();
         }

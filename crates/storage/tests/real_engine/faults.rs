@@ -104,8 +104,7 @@ impl Driver {
 
     fn damage_a_file(&self, random: &mut SplitMix64) {
         let mut files = files_below(&self.disk.engine());
-        // This leaves out fjall's unused journal, which is large and sparse.
-        files.retain(|file| (1..16 * MIB).contains(&file.metadata().unwrap().len()));
+        files.retain(|file| file.metadata().unwrap().len() > 0);
         if self.kind == EngineKind::LevelDb {
             // It takes damage at the end of its log or manifest for a torn write.
             files.retain(|file| file.extension().is_some_and(|extension| extension == "ldb"));

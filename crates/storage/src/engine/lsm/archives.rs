@@ -1,6 +1,6 @@
-//! Checks fjall's table, blob and version files before fjall opens them.
+//! Checks the table, blob and version files before the library sfa parses them.
 //!
-//! Each is an archive that ends with a table of contents. fjall allocates as many entries as that
+//! Each is an archive that ends with a table of contents. sfa allocates as many entries as that
 //! table declares before it verifies the checksum, so a damaged count would abort the process.
 //!
 //! ```text
@@ -24,7 +24,7 @@ const TRAILER_BYTES: u64 = 38;
 const OFFSET_IN_TRAILER: u64 = 22;
 
 /// Refuses an archive below `directory` that declares more entries than it has bytes for. All other
-/// damage, and files that a crash has cut short, are left to fjall.
+/// damage, and files that a crash has cut short, show when a listed file is opened.
 pub(super) fn check_all(directory: &Path) -> Result<(), EngineError> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

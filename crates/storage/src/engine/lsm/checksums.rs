@@ -1,6 +1,6 @@
 //! Checks whole table and blob files, as the disk has them.
 //!
-//! A scan cannot do that. It takes blocks from fjall's cache and from the page cache, and reads no
+//! A scan cannot do that. It takes blocks from the block cache and from the page cache, and reads no
 //! filter. So a small database could be damaged for months, and fail only after a restart.
 //!
 //! **Invariants**
@@ -154,7 +154,7 @@ fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineErro
         }
     }
     if let Some(error) = first_error {
-        return Err(fjall::Error::from(error).into());
+        return Err(error.into());
     }
     // The list of linked blob files lies in between, and has no checksum.
     let between = regions.metadata.offset().0.saturating_sub(end);
@@ -212,7 +212,7 @@ fn check_values(blobs: &BlobFile, reader: &mut Reader<'_>) -> Result<(), EngineE
 
 /// Reads the block of metadata, and returns whether it has this number of a table.
 fn has_id(reader: &mut Reader<'_>, id: u64) -> Result<bool, EngineError> {
-    let block = Block::from_reader(reader, CompressionType::None).map_err(fjall::Error::from)?;
+    let block = Block::from_reader(reader, CompressionType::None)?;
     if block.header.block_type != BlockType::Meta {
         return Ok(false);
     }

@@ -1,119 +1,140 @@
-//! The directory of a fjall database, around the one keyspace that holds the records.
+//! The engine's directory, around the one keyspace that holds the records.
 //!
-//! fjall creates it, with its journal and its list of keyspaces, which release 0.5.0 needs. After
-//! that, only the [tree](super::tree) of the keyspace changes.
+//! It has the layout of a database of fjall, which created it up to release 0.6.0:
+//!
+//! ```text
+//! version       "FJL" | 3
+//! lock          empty
+//! 0.jnl         fjall's journal, which never held a record. A new directory has none.
+//! keyspaces/0/  fjall's list of keyspaces. In a new directory it is empty.
+//! keyspaces/N/  the tree of the records
+//! ```
+//!
+//! **Invariants**
+//!
+//! 1. A creation takes effect with one renaming, so a directory is either whole or created again.
+//! 2. Release 0.6.0 opens a new directory. fjall, and so 0.5.0, refuses it as a later format: it
+//!    would otherwise delete the keyspace that its list lacks.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fjall::config::{BlockSizePolicy, PartitioningPolicy};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions};
+use mds_disk::atomic_file;
+use mds_types::planted;
 
-use super::limits::{BLOCK_BYTES, SEPARATED_BYTES_MIN};
-use super::{KEYSPACES_DIRECTORY, archives, strays, unwound_read, versions};
+use super::limits::LEVELS;
+use super::version_file::{Notes, VersionFile};
+use super::versions::META_KEYSPACE;
+use super::{KEYSPACES_DIRECTORY, archives, strays, versions};
 use crate::engine::EngineError;
-use crate::engine::directory::{entries, sync_directory, sync_parent};
+use crate::engine::directory::{entries, set_aside, sync_directory, sync_parent};
 
-/// The one keyspace.
-const KEYSPACE: &str = "records";
-
-/// fjall's own names in its directory, for recognising a creation that was cut short.
 pub(super) const VERSION_MARKER: &str = "version";
 const VERSION_MAGIC: &[u8] = b"FJL";
-/// The number behind it that this fjall writes, the greatest that it reads.
+/// The number behind it that is written, and the greatest that is read.
 const VERSION_MAX: u8 = 3;
 const LOCK: &str = "lock";
-const FIRST_JOURNAL: &str = "0.jnl";
+
+/// Where the keyspaces are until their creation is complete.
+const NEW_KEYSPACES_DIRECTORY: &str = "keyspaces.new";
+const NEW_RECORDS_KEYSPACE: &str = "1";
 
 /// A database that no other process can open while this exists.
 pub(super) struct Locked {
     /// The directory of the records.
     pub(super) keyspace: PathBuf,
-    lock: File,
+    _lock: Lock,
 }
 
-impl Drop for Locked {
+struct Lock(File);
+
+impl Lock {
+    fn take(database: &Path) -> Result<Lock, EngineError> {
+        let mut options = File::options();
+        options.write(true).create(true).truncate(false);
+        let file = options.open(database.join(LOCK))?;
+        match file.try_lock() {
+            Ok(()) => Ok(Lock(file)),
+            Err(TryLockError::WouldBlock) => Err(EngineError::Stopped(format!(
+                "another process has {} open",
+                database.display()
+            ))),
+            Err(TryLockError::Error(error)) => Err(error.into()),
+        }
+    }
+}
+
+impl Drop for Lock {
     fn drop(&mut self) {
         // Closing is not enough while a child process that is being started shares the file.
-        let _ = self.lock.unlock();
+        let _ = self.0.unlock();
     }
 }
 
-/// Checks the database in `path`, or creates one, and locks it.
+/// Locks the database in `path`, and checks it, or creates one.
 pub(super) fn open(path: &Path) -> Result<Locked, EngineError> {
+    let has_version = has_version(path)?;
     // A later version may have other files, which must stay where they are.
-    if has_version(path)? {
+    if has_version {
         check_version(path)?;
     }
+    fs::create_dir_all(path)?;
+    let lock = Lock::take(path)?;
     strays::set_all_aside(path)?;
-    remove_unfinished_creation(path)?;
+    if !has_version {
+        check_is_unused(path)?;
+    }
     versions::check_all(path)?;
     archives::check_all(&path.join(KEYSPACES_DIRECTORY))?;
-    if versions::is_created(path)? {
-        restore_empty_files(path)?;
-    }
-    let keyspace = match versions::used_keyspace(path)? {
+    let keyspace = match versions::records_keyspace(path)? {
         Some(keyspace) => keyspace,
         None => create(path)?,
     };
-    let lock = File::options().write(true).open(path.join(LOCK))?;
-    match lock.try_lock() {
-        Ok(()) => Ok(Locked { keyspace, lock }),
-        Err(TryLockError::WouldBlock) => Err(fjall::Error::Locked.into()),
-        Err(TryLockError::Error(error)) => Err(error.into()),
+    // This completes a creation, also that of a process that was killed.
+    if !planted!(CreationNotSynced) {
+        sync_directory(path)?;
     }
+    Ok(Locked {
+        keyspace,
+        _lock: lock,
+    })
 }
 
-/// Creates a database, or completes its creation. Returns the directory of the records.
+/// Returns the directory of the records. The caller syncs `path`.
 fn create(path: &Path) -> Result<PathBuf, EngineError> {
-    fs::create_dir_all(path)?;
-    let (_database, records) = match unwound_read(|| open_with_fjall(path)) {
-        // fjall has sought a place before the start of a file.
-        Err(EngineError::Io(error)) if error.kind() == io::ErrorKind::InvalidInput => {
-            let what = format!("a file in {} is truncated ({error})", path.display());
-            return Err(EngineError::Corrupt(what));
-        }
-        opened => opened?,
-    };
-    for directory in [records.path(), &path.join(KEYSPACES_DIRECTORY), path] {
-        sync_directory(directory)?;
-    }
     sync_parent(path)?;
-    Ok(records.path().to_owned())
-}
+    let marker = [VERSION_MAGIC, &[VERSION_MAX]];
+    atomic_file::write(&path.join(VERSION_MARKER), "new", &marker)?;
 
-/// Opens the database as release 0.5.0 does, without threads of fjall's own.
-pub(super) fn open_with_fjall(path: &Path) -> Result<(Database, Keyspace), EngineError> {
-    let database = Database::builder(path).worker_threads_unchecked(0).open()?;
-    let records = database.keyspace(KEYSPACE, || {
-        // fjall records these. They take effect after a rollback.
-        let separation =
-            KvSeparationOptions::default().separation_threshold(SEPARATED_BYTES_MIN as u32);
-        KeyspaceCreateOptions::default()
-            .with_kv_separation(Some(separation))
-            .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
-            .index_block_partitioning_policy(PartitioningPolicy::all(true))
-            .filter_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
-    })?;
-    Ok((database, records))
-}
-
-/// Creates the lock file and the journal again if they are missing. Neither holds data. Without a
-/// journal fjall would not recover its sequence number, and would hide all tables from scans.
-fn restore_empty_files(path: &Path) -> io::Result<()> {
-    let found = entries(path)?;
-    if !found.iter().any(|file| strays::is_journal(file)) {
-        File::create(path.join(FIRST_JOURNAL))?;
+    let new = path.join(NEW_KEYSPACES_DIRECTORY);
+    if new.try_exists()? {
+        fs::remove_dir_all(&new)?;
     }
-    if !found.contains(&path.join(LOCK)) {
-        File::create(path.join(LOCK))?;
+    let empty_list = |has_new_format| VersionFile {
+        levels: vec![Vec::new(); LEVELS],
+        blob_files: BTreeMap::new(),
+        notes: Some(Notes {
+            next_seqno: 1,
+            has_new_format,
+            ..Notes::default()
+        }),
+    };
+    for (name, has_new_format) in [(META_KEYSPACE, true), (NEW_RECORDS_KEYSPACE, false)] {
+        versions::create(&new.join(name), &empty_list(has_new_format).encode()?)?;
     }
-    Ok(())
+    sync_directory(&new)?;
+
+    let keyspaces = path.join(KEYSPACES_DIRECTORY);
+    // An earlier release has not finished its creation, or the records have been deleted.
+    if !entries(&keyspaces)?.is_empty() {
+        set_aside(&keyspaces, path)?;
+    }
+    fs::rename(&new, &keyspaces)?;
+    Ok(keyspaces.join(NEW_RECORDS_KEYSPACE))
 }
 
-/// Refuses what a later fjall has written: it would say no more than that it cannot read the
-/// number.
 fn check_version(path: &Path) -> Result<(), EngineError> {
     let marker = fs::read(path.join(VERSION_MARKER))?;
     match marker.strip_prefix(VERSION_MAGIC) {
@@ -126,32 +147,17 @@ fn check_version(path: &Path) -> Result<(), EngineError> {
     }
 }
 
-/// Removes what a crash within the creation of a database left: files, but no version marker and
-/// no keyspace, hence no data. fjall itself would refuse to open or to create over them.
-fn remove_unfinished_creation(path: &Path) -> Result<(), EngineError> {
-    if has_version(path)? {
-        return Ok(());
-    }
-    let keyspaces = path.join(KEYSPACES_DIRECTORY);
-    let mut used = entries(path)?;
-    used.retain(|entry| strays::is_journal(entry) && !entry.ends_with(FIRST_JOURNAL));
-    used.extend(entries(&keyspaces)?);
-    if let Some(entry) = used.first() {
-        return Err(EngineError::Corrupt(format!(
+/// The version marker is written before any keyspace, so a directory without it must have none.
+fn check_is_unused(path: &Path) -> Result<(), EngineError> {
+    match entries(&path.join(KEYSPACES_DIRECTORY))?.first() {
+        None => Ok(()),
+        Some(entry) => Err(EngineError::Corrupt(format!(
             "{} contains `{}` but no readable `{VERSION_MARKER}` file: restore the directory, or \
              remove the node's data and let it join as a new node",
             path.display(),
             entry.strip_prefix(path).unwrap_or(entry).display()
-        )));
+        ))),
     }
-    let files = [VERSION_MARKER, LOCK, FIRST_JOURNAL].map(|name| fs::remove_file(path.join(name)));
-    for removed in files.into_iter().chain([fs::remove_dir(keyspaces)]) {
-        match removed {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
-    }
-    Ok(())
 }
 
 fn has_version(path: &Path) -> io::Result<bool> {

@@ -44,7 +44,7 @@ enum CompactorState {
 impl Health {
     pub(super) fn fail(&self, doing: &str, error: &EngineError) {
         tracing::error!(doing, %error,
-            "the fjall engine rejects flushes until it is reopened");
+            "the engine rejects flushes until it is reopened");
         Failure::note(&mut self.failure.lock(), doing, error);
     }
 

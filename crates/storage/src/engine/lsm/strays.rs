@@ -1,7 +1,7 @@
-//! Moves the files of other programs out of fjall's way before it opens.
+//! Moves the files of other programs out of the engine's way before it opens.
 //!
-//! fjall takes each entry of its folders for one of its own, and fails or panics at `Thumbs.db` or
-//! `@eaDir`. Such entries move to the top of the database's directory, where fjall ignores them.
+//! Its checks would take `Thumbs.db` or `@eaDir` for a keyspace or a data file, and so would fjall
+//! after a rollback. Such entries move to the top of the database's directory, which both ignore.
 //!
 //! **Invariant**: nothing is deleted, and no entry moves that fjall could have made.
 

@@ -1,4 +1,4 @@
-//! What only fjall has: creations that were cut short, values stored apart, level 0.
+//! What only the default engine has: creations that were cut short, values stored apart, level 0.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -11,6 +11,7 @@ use mds_types::format::NEWER;
 #[cfg(target_os = "linux")]
 use self::by_hand::io_counter;
 use self::by_hand::{ByHand, MIB, key, small_files};
+use self::with_fjall::{assert_too_new_for_fjall, ingest_with_fjall, open_with_fjall};
 use super::compaction::Next;
 use super::data_file::SyncNames;
 use super::database::VERSION_MARKER;
@@ -34,21 +35,11 @@ mod releases;
 mod scrubbing;
 mod silent_damage;
 mod sorted_loads;
+mod with_fjall;
 
 fn check_files(engine: &LsmEngine) -> Result<(), EngineError> {
     let mut files = engine.files()?.into_iter();
     files.try_for_each(|file| engine.check_file(file).map(drop))
-}
-
-fn ingest_with_fjall(records: &fjall::Keyspace, run: Vec<RunItem>) {
-    let mut ingestion = records.start_ingestion().unwrap();
-    for (key, value) in run {
-        match value {
-            Some(value) => ingestion.write(&key[..], &value[..]).unwrap(),
-            None => ingestion.write_tombstone(&key[..]).unwrap(),
-        }
-    }
-    ingestion.finish().unwrap();
 }
 
 fn open(path: &Path) -> Result<LsmEngine, EngineError> {
@@ -59,15 +50,16 @@ fn item(key: &'static str) -> RunItem {
     (Bytes::from(key), Some(Bytes::from("value")))
 }
 
-/// Every state that a crash within the creation of a database can leave is a fresh directory.
+/// What a crash within a creation has left, also under an earlier release, is a fresh directory.
 #[test]
 fn a_creation_that_was_cut_short_is_done_again() {
-    let leftovers: [&[&str]; 5] = [
+    let leftovers: [&[&str]; 6] = [
         &[],
         &["lock"],
         &["lock", "keyspaces/"],
         &["lock", "keyspaces/", "0.jnl"],
         &["lock", "keyspaces/", "0.jnl", "version"],
+        &["lock", "keyspaces.new/", "keyspaces.new/1/", "version.new"],
     ];
     for names in leftovers {
         let directory = tempfile::tempdir().unwrap();
@@ -164,7 +156,7 @@ fn level_0_is_compacted_by_our_own_thread() {
 }
 
 #[test]
-fn a_panic_inside_fjall_is_an_error() {
+fn a_panic_inside_the_library_is_an_error() {
     let error = unwound(|| -> Result<(), EngineError> { panic!("{} is odd", 7) }).unwrap_err();
     assert!(error.to_string().contains("7 is odd"), "{error}");
 }
@@ -267,10 +259,6 @@ fn numbers_behind(words: &[u8], directory: &Path, numbers: &mut BTreeSet<usize>)
         }
         // One that is gone by now holds nothing.
         let content = fs::read(path).unwrap_or_default();
-        // fjall's journal is 64 MiB of zeroes, which take long to search.
-        if content == vec![0; content.len()] {
-            continue;
-        }
         for window in content.windows(words.len() + 4) {
             if let Some(digits) = window.strip_prefix(words) {
                 let number = str::from_utf8(digits)
@@ -408,7 +396,7 @@ fn files_of_a_later_fjall_are_told_and_left_alone() {
 #[test]
 fn a_damaged_number_of_sections_is_an_error_that_names_the_file() {
     let directory = tempfile::tempdir().unwrap();
-    drop(open(directory.path()).unwrap());
+    drop(open_with_fjall(directory.path()).unwrap());
     let tables = directory.path().join(KEYSPACES_DIRECTORY).join("0/tables");
     let table = fs::read_dir(tables)
         .unwrap()
@@ -458,7 +446,7 @@ fn what_only_a_snapshot_shows_leaves_the_disk_when_that_is_dropped() {
 }
 
 #[test]
-fn no_flipped_bit_in_a_list_of_tables_reaches_fjall() {
+fn no_flipped_bit_in_a_list_of_tables_goes_unnoticed() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path()).unwrap();
     engine.ingest(&mut [item("a")].into_iter()).unwrap();

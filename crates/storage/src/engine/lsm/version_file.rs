@@ -76,7 +76,7 @@ impl std::ops::AddAssign for ValueCount {
     }
 }
 
-/// What this adapter records beside fjall's lists.
+/// What the engine records beside fjall's lists.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Notes {
     /// No number is used twice: a hidden entry may still refer to a deleted blob file.

@@ -2,7 +2,7 @@
 //!
 //! Each keyspace is a directory with a version file `vN`, which lists its tables and blob files,
 //! and a file `current`, which names the version file. Opening deletes every file that is not
-//! listed, and fjall deletes a whole keyspace that has no `current`. So both are checked first.
+//! listed, and creates a database that has no `current`. So both are checked first.
 //!
 //! ```text
 //! current   N 8 | xxh3-128 of the version file 16 | checksum type 1
@@ -25,9 +25,9 @@ const CURRENT: &str = "current";
 const NEXT: &str = "current.tmp";
 
 /// The keyspace in which fjall lists the others.
-const META_KEYSPACE: &str = "0";
+pub(super) const META_KEYSPACE: &str = "0";
 
-/// Refuses a database in which fjall would delete data because a list is damaged or missing.
+/// Refuses a database in which a list is damaged or missing.
 pub(super) fn check_all(database: &Path) -> Result<(), EngineError> {
     let keyspaces = keyspaces(database)?;
     for keyspace in &keyspaces {
@@ -36,7 +36,6 @@ pub(super) fn check_all(database: &Path) -> Result<(), EngineError> {
         if is_first || has_current(keyspace)? || has_files(keyspace)? {
             read_checked(keyspace)?;
         }
-        // fjall would open without the blob files, and panic at each value in them.
         let blobs = keyspace.join(BLOBS_DIRECTORY);
         if !keyspace.ends_with(META_KEYSPACE) && has_files(keyspace)? && !blobs.try_exists()? {
             return Err(damaged(&blobs, "is missing"));
@@ -68,17 +67,46 @@ pub(super) fn current(keyspace: &Path) -> Result<(u64, u128), EngineError> {
     fields.ok_or_else(|| damaged(&path, "is truncated"))
 }
 
-/// The keyspace of the records, if it is the only one and has been written to. Its creation is
-/// complete then.
-pub(super) fn used_keyspace(database: &Path) -> Result<Option<PathBuf>, EngineError> {
-    let mut used = Vec::new();
+/// The keyspace of the records, if it has been created. If fjall had to repeat a creation, there
+/// may be others, which have never been written to.
+pub(super) fn records_keyspace(database: &Path) -> Result<Option<PathBuf>, EngineError> {
+    let mut created = Vec::new();
     for keyspace in keyspaces(database)? {
         if !keyspace.ends_with(META_KEYSPACE) && has_current(&keyspace)? {
             let (number, _) = current(&keyspace)?;
-            used.extend((number > 0).then_some(keyspace));
+            created.push((number, keyspace));
         }
     }
-    Ok(used.pop().filter(|_| used.is_empty()))
+    created.sort();
+    let most_written = created.pop().map(|(_, keyspace)| keyspace);
+    match created.last() {
+        Some((1.., other)) => Err(damaged(other, "is a second keyspace with records")),
+        _ => Ok(most_written),
+    }
+}
+
+/// Creates a keyspace with this version file. All is durable then, except the keyspace's own name.
+pub(super) fn create(keyspace: &Path, content: &[u8]) -> io::Result<()> {
+    // Release 0.6.0 would hand a keyspace with version zero to fjall.
+    let number = 1;
+    fs::create_dir_all(keyspace)?;
+    write_synced(&path_of(keyspace, number), content)?;
+    write_synced(&keyspace.join(CURRENT), &pointer_to(number, content))?;
+    sync_directory(keyspace)
+}
+
+/// The content of `current`.
+fn pointer_to(number: u64, content: &[u8]) -> Vec<u8> {
+    let mut pointer = number.to_le_bytes().to_vec();
+    pointer.put_u128_le(xxh3_128(content));
+    pointer.put_u8(0);
+    pointer
+}
+
+fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = fs::File::create(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()
 }
 
 /// The current version file, with its number.
@@ -98,18 +126,9 @@ pub(super) fn prepare<'a>(
     number: u64,
     content: &[u8],
 ) -> io::Result<Prepared<'a>> {
-    let mut pointer = number.to_le_bytes().to_vec();
-    pointer.put_u128_le(xxh3_128(content));
-    pointer.put_u8(0);
-    for (path, bytes) in [
-        (path_of(keyspace, number), content),
-        (keyspace.join(NEXT), &pointer),
-    ] {
-        let mut file = fs::File::create(path)?;
-        file.write_all(bytes)?;
-        planted!(FileListNotSynced => continue);
-        file.sync_all()?;
-    }
+    let path = path_of(keyspace, number);
+    planted!(FileListNotSynced => fs::write(path, content), else write_synced(&path, content))?;
+    write_synced(&keyspace.join(NEXT), &pointer_to(number, content))?;
     if !planted!(FileListNameNotSynced) {
         sync_directory(keyspace)?;
     }

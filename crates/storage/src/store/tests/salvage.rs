@@ -213,11 +213,9 @@ fn salvage_real_engine(kind: EngineKind) {
     assert!(partly_lost >= 3, "{partly_lost}");
 }
 
-/// Leaves out fjall's journal, which is empty and sparse.
 fn largest_file(path: &std::path::Path) -> Option<(u64, std::path::PathBuf)> {
     let Ok(entries) = std::fs::read_dir(path) else {
-        let is_journal = path.extension().is_some_and(|it| it == "jnl");
-        return (!is_journal).then(|| (path.metadata().unwrap().len(), path.to_owned()));
+        return Some((path.metadata().unwrap().len(), path.to_owned()));
     };
     let files = entries.filter_map(|entry| largest_file(&entry.unwrap().path()));
     files.max()

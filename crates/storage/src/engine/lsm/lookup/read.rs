@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, IoSliceMut, Read};
 use std::os::unix::fs::FileExt;
 
-use fjall::Slice;
+use lsm_tree::Slice;
 use lsm_tree::coding::Decode;
 use lsm_tree::table::Block;
 use lsm_tree::table::block::{BlockType, Header};

@@ -75,7 +75,7 @@ fn check(by_hand: &ByHand, expected: &Content) {
 
 /// Does what release 0.5.0 does after a rollback: it reads, flushes and compacts.
 fn roll_back(path: &Path, writer: &mut Writer) {
-    let (_database, records) = database::open_with_fjall(path).unwrap();
+    let (_database, records) = open_with_fjall(path).unwrap();
     for _ in 0..3 {
         ingest_with_fjall(&records, writer.next_run());
         if writer.random.coin() {
@@ -106,6 +106,7 @@ fn disturb_steps(by_hand: &mut ByHand, writer: &Arc<Mutex<Writer>>) {
 
 fn run_history(seed: u64) {
     let directory = tempfile::tempdir().unwrap();
+    drop(open_with_fjall(directory.path()).unwrap());
     let mut random = SplitMix64::new(seed);
     let writer = Arc::new(Mutex::new(Writer {
         random: random.split(),

@@ -29,7 +29,8 @@ fn a_store_whose_number_of_runs_has_wrapped_opens_whole() {
     const RUNS: usize = 290;
     let directory = tempfile::tempdir().unwrap();
     write_as_released(directory.path(), (0..RUNS).map(overlapping_run));
-    assert!(unwound(|| database::open_with_fjall(directory.path())).is_err());
+    let opens_with_fjall = unwound(|| Ok(open_with_fjall(directory.path()).is_ok()));
+    assert!(!opens_with_fjall.unwrap_or(false));
 
     // It stops after each of the first steps, which leave more than 255 runs.
     for _start in 0..5 {
@@ -42,7 +43,7 @@ fn a_store_whose_number_of_runs_has_wrapped_opens_whole() {
         assert_eq!(by_hand.engine.get(b"z").unwrap(), Some(key(RUNS - 1)));
         by_hand.turn();
     }
-    let (_database, records) = database::open_with_fjall(directory.path()).unwrap();
+    let (_database, records) = open_with_fjall(directory.path()).unwrap();
     assert_eq!(records.len().unwrap(), RUNS + 2);
 }
 
@@ -50,6 +51,7 @@ fn a_store_whose_number_of_runs_has_wrapped_opens_whole() {
 #[ignore = "a long test, which .ci/run runs"]
 fn without_any_compaction_flushes_wait_and_are_then_refused_before_the_number_wraps() {
     let directory = tempfile::tempdir().unwrap();
+    drop(open_with_fjall(directory.path()).unwrap());
     let mut by_hand = ByHand::open(directory.path(), &small_files());
     by_hand.compactor.free_bytes = Box::new(|| 0);
     for number in 0..LEVEL_0_RUNS_MAX {
@@ -71,7 +73,7 @@ fn without_any_compaction_flushes_wait_and_are_then_refused_before_the_number_wr
             .is_full()
     );
     drop(by_hand);
-    let (_database, records) = database::open_with_fjall(directory.path()).unwrap();
+    let (_database, records) = open_with_fjall(directory.path()).unwrap();
     assert_eq!(records.len().unwrap(), LEVEL_0_RUNS_MAX + 2);
 }
 
@@ -123,8 +125,7 @@ fn the_conversion_resumes_after_each_stop_and_needs_no_room_for_a_copy() {
     assert_eq!(separated.sum::<u64>(), KEYS as u64 / 100);
 
     drop(by_hand);
-    let refusal = database::open_with_fjall(directory.path()).err().unwrap();
-    assert!(refusal.to_string().ends_with(NEWER), "{refusal}");
+    assert_too_new_for_fjall(directory.path());
     assert!(
         open(directory.path())
             .unwrap()
@@ -192,4 +193,43 @@ fn damage_that_an_earlier_release_has_merged_is_remembered() {
             .unwrap();
         assert_eq!(open(directory.path()).unwrap().trust(), expected);
     }
+}
+
+#[test]
+fn fjall_refuses_a_new_directory_and_deletes_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path()).unwrap();
+    engine.ingest(&mut [item("a")].into_iter()).unwrap();
+    drop(engine);
+    assert_too_new_for_fjall(directory.path());
+    assert!(open(directory.path()).unwrap().get(b"a").unwrap().is_some());
+}
+
+#[test]
+fn a_creation_that_fjall_has_not_finished_is_done_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let builder = Database::builder(directory.path()).worker_threads_unchecked(0);
+    drop(builder.open().unwrap());
+    let engine = open(directory.path()).unwrap();
+    engine.ingest(&mut [item("a")].into_iter()).unwrap();
+    drop(engine);
+    assert!(open(directory.path()).unwrap().get(b"a").unwrap().is_some());
+}
+
+#[test]
+fn of_several_keyspaces_only_one_may_have_records() {
+    let directory = tempfile::tempdir().unwrap();
+    write_as_released(directory.path(), (0..1).map(overlapping_run));
+    let with_other = |runs: usize| {
+        let (database, _) = open_with_fjall(directory.path()).unwrap();
+        let separation = Some(KvSeparationOptions::default());
+        let options = || KeyspaceCreateOptions::default().with_kv_separation(separation);
+        let other = database.keyspace("other", options).unwrap();
+        (0..runs).for_each(|run| ingest_with_fjall(&other, overlapping_run(run)));
+    };
+    with_other(0);
+    assert!(open(directory.path()).unwrap().get(b"a").unwrap().is_some());
+    with_other(1);
+    let error = open(directory.path()).err().unwrap();
+    assert!(error.to_string().contains("a second keyspace"), "{error}");
 }
