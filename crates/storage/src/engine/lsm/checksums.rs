@@ -39,12 +39,16 @@ const TAIL_BYTES_MAX: u64 = 64 * 1024;
 const TABLE_BUFFER_BYTES: u32 = 65_535;
 const BLOB_BUFFER_BYTES: u32 = 8 * 1024;
 
-/// Checks a file of this version, and returns its length.
+/// Checks a file of this version, and returns its length. A file that cannot be read is damaged,
+/// whatever the error, unless that is a shortage.
 pub(super) fn check(file: &DataFile, version: &Version, tree: &Tree) -> Result<u64, EngineError> {
     let named = |what: String| EngineError::Corrupt(format!("{}: {what}", file.path().display()));
     match check_content(file, version, tree) {
         Err(EngineError::Corrupt(what)) => Err(named(what)),
         Err(error) if error.is_damage() => Err(named(error.to_string())),
+        Err(error) if error.shortage().is_none() && !tree.health.is_closing() => {
+            Err(named(format!("it cannot be read ({error})")))
+        }
         checked => checked,
     }
 }

@@ -123,3 +123,20 @@ fn a_file_that_was_deleted_while_it_is_open_is_damage() {
     assert!(store.reader().check_files().unwrap_err().is_damage());
     assert!(store.reader().damaged_partitions().is_some());
 }
+
+#[test]
+fn the_scrub_names_a_file_that_it_cannot_read_for_another_reason_than_a_bad_sector() {
+    let (root, store) = on_disk();
+    assert_eq!(findings_of_a_pass(&store), []);
+    let path = file_in(&root, "blobs");
+    fs::remove_file(&path).unwrap();
+    // Opening it fails with ELOOP.
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+
+    let findings = findings_of_a_pass(&store);
+    let [ScrubFinding::Damaged { what }] = &findings[..] else {
+        panic!("{findings:?}");
+    };
+    assert!(what.contains(path.to_str().unwrap()), "{what}");
+    assert!(store.reader().damaged_partitions().is_some());
+}
