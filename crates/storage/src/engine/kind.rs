@@ -20,7 +20,7 @@ const PINNED_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
 /// The engines by name. The name is what a data directory remembers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum EngineKind {
-    /// The default: log-structured, with key-value separation, in Rust.
+    /// The default: [our own LSM tree](super::lsm). Its name is `fjall`, after its file format.
     #[default]
     Lsm,
     /// The C++ LevelDB, where it was built in.

@@ -249,3 +249,31 @@ fn a_flush_waits_for_a_part_of_a_merge_and_not_for_its_end() {
     let was_behind: Vec<bool> = receiver.try_iter().collect();
     assert!(was_behind[0] && !was_behind[was_behind.len() / 2]);
 }
+
+/// Why the engine has a lookup of its own. Without pinned tables, lsm-tree's is used.
+#[cfg(target_os = "linux")]
+#[test]
+fn beyond_the_block_cache_a_lookup_reads_less_than_that_of_the_library() {
+    const STORED: usize = 20_000;
+    const LOOKUPS: usize = 1_000;
+    let bytes_per_lookup = |pinned_bytes| {
+        let directory = tempfile::tempdir().unwrap();
+        let options = EngineOptions {
+            pinned_bytes,
+            // A 64th of the data.
+            cache_bytes: 32 * 1024,
+            ..EngineOptions::default()
+        };
+        let by_hand = ByHand::open(directory.path(), &options);
+        (0..3).for_each(|run| by_hand.put((run..STORED).step_by(3), 100));
+        let before = io_counter("rchar");
+        for number in (0..LOOKUPS).map(|lookup| lookup * 7_919 % STORED) {
+            assert!(by_hand.engine.get(&key(number)).unwrap().is_some());
+        }
+        (io_counter("rchar") - before) / LOOKUPS as u64
+    };
+    let own = bytes_per_lookup(u64::MAX);
+    let of_library = bytes_per_lookup(0);
+    println!("bytes read for each lookup: {own}, and {of_library} by the library");
+    assert!(2 * own < of_library);
+}
