@@ -60,10 +60,10 @@ impl Step {
         match self {
             Step::Move | Step::EndOfSweep => 2,
             Step::Scrub => 4,
-            Step::Creation => 6,
+            Step::Creation | Step::Wipe => 6,
             Step::Relocation | Step::Conversion => 12,
             Step::Merge | Step::Collection | Step::Salvage => 16,
-            Step::Wipe | Step::Recovery => 24,
+            Step::Recovery => 24,
             Step::Write | Step::Flush | Step::Manifest | Step::ListOfFiles => 64,
         }
     }

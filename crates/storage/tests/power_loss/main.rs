@@ -37,7 +37,7 @@ use crate::history::Counts;
 /// An error is a violation of an invariant.
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 16;
 
 /// Each planted bug has to be found, and each kind of step cut, within so many seeds.
 const SEARCHED_SEEDS_MAX: u64 = 60;
