@@ -197,7 +197,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
-        image: mydatastore-operator:0.6.0
+        image: mydatastore-operator:0.7.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:

@@ -1,5 +1,5 @@
 affinity: {}
-image: mydatastore-operator:0.6.0
+image: mydatastore-operator:0.7.0
 imagePullSecrets: []
 nodeSelector: {}
 podAnnotations: {}

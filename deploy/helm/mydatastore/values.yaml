@@ -1,5 +1,5 @@
 # The values are the spec of a MyDataStore resource: see `kubectl explain mydatastore.spec`.
-image: mydatastore:0.6.0
+image: mydatastore:0.7.0
 
 # Affinity of the pods.
 # affinity:

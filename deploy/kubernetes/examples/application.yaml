@@ -15,7 +15,7 @@ kind: MyDataStore
 metadata: {name: shop, namespace: shops}
 spec:
   size: 3
-  image: mydatastore:0.6.0
+  image: mydatastore:0.7.0
   singleRedis: {port: 6379}
   storage: {size: 10Gi}
   resources:

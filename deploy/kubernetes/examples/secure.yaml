@@ -68,7 +68,7 @@ kind: MyDataStore
 metadata: {name: shop, namespace: shops}
 spec:
   size: 3
-  image: mydatastore:0.6.0
+  image: mydatastore:0.7.0
   storage: {size: 10Gi}
   singleRedis: {port: 6379} # a standalone Redis, with Sentinel
   resources:
