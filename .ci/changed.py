@@ -93,7 +93,7 @@ TESTS_READ = {
     "mds-operator": ("deploy/*", "docs/kubernetes.md", "crates/server/src/config/fields.rs"),
     "mds-exercise": ("docs/learn/exercises.md", PAGE),
     "mds-stages": ("docs/learn/build-your-own.md",),
-    "mds-solutions": (COURSE, "crates/stages/*"),
+    "mds-solutions": (COURSE,),
 }
 
 #: Files of a crate that only its own tests use.
