@@ -82,7 +82,7 @@ def grow(binary: str, home: Path, stack: contextlib.ExitStack) -> bool:
     # The first node advertises the interface of the default route. Nothing forwards packets there.
     outage.shell(f"ip route add default via {outage.address(2)}")
     first = Node([], [binary, "start"], home / "1", stack)
-    invitation = r"start --join \S+ --token \S+"
+    invitation = r"start --join \S+ --token-file token"
     wait("the first node serves", lambda: first.says(invitation))
     jobs.Queue.stops_at = math.inf
     queues = [jobs.Queue(name, home) for name in QUEUES]
@@ -90,6 +90,10 @@ def grow(binary: str, home: Path, stack: contextlib.ExitStack) -> bool:
         stack.callback(queue.close)
     run_jobs("on one node", queues)
 
+    token = subprocess.check_output([binary, "token"], cwd=home / "1")
+    for node in hosts:
+        (home / str(node)).mkdir()
+        (home / str(node) / "token").write_bytes(token)
     join = [binary, *first.says(invitation).split()]
     second, third = (Node(host, join, home / str(node), stack) for node, host in hosts.items())
     wait("three copies", lambda: all(node.says("3 nodes, 3 copies") for node in (first, second, third)))

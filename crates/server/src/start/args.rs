@@ -35,7 +35,7 @@ Examples:
   mydatastore start --bind 0.0.0.0 --password-file pw
   mydatastore start /etc/redis/redis.conf --port 6380
   mydatastore start --backup s3://bucket/mds         back up each second
-  mydatastore start --join db1 --token mds1-...      on two more machines: three copies
+  mydatastore start --join db1 --token-file token    on two more machines: three copies
   mydatastore start --join db1,db2,db3 --token-file token --bind 0.0.0.0 --password-file pw
 
 The last command is the same on all three hosts, at every start, and after the loss of a disk. \
@@ -93,7 +93,7 @@ pub(crate) struct StartArgs {
     /// cluster if all are empty
     #[arg(long, env = "MYDATASTORE_JOIN", value_name = "HOST[:PORT]", help_heading = CLUSTER)]
     pub(super) join: Option<String>,
-    /// The join token that the first node has printed; --token-file reads it from a file
+    /// The join token, from `mydatastore token`; prefer --token-file, which reads it from a file
     #[arg(long, env = TOKEN_VARIABLE, hide_env_values = true, help_heading = CLUSTER)]
     pub(super) token: Option<String>,
     /// Host name or IP address by which other machines reach this one [default: detected]

@@ -70,13 +70,13 @@ pub(super) fn ready(
     let listen = config.single_listen.unwrap_or(config.resp_listen);
     let outside = host_port(own_host, listen.port());
     let clients = match (listen.ip().is_loopback(), is_open) {
-        (true, true) => "this machine only (--bind and --requirepass admit others)".to_owned(),
+        (true, true) => "this machine only (--bind and --password-file admit others)".to_owned(),
         (true, false) => "this machine only, with the password (--bind admits others)".to_owned(),
         (false, false) => format!("any that reach {outside}, with the password"),
         (false, true) if config.protected_mode == ProtectedMode::Off => {
-            format!("any that reach {outside}, WITHOUT a password (--requirepass sets one)")
+            format!("any that reach {outside}, WITHOUT a password (--password-file sets one)")
         }
-        (false, true) => "this machine only, until --requirepass sets a password".to_owned(),
+        (false, true) => "this machine only, until --password-file sets a password".to_owned(),
     };
     line("Clients:   ", clients);
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
@@ -222,14 +222,8 @@ fn join_address(peer: &str) -> &str {
     peer.strip_suffix(&usual).unwrap_or(peer)
 }
 
-/// How to add nodes, while the cluster is too small for three copies. Without `token`, the text
-/// says where to find it.
-pub(super) fn invitation(
-    config: &NodeConfig,
-    members: usize,
-    token: Option<&str>,
-    options: &str,
-) -> String {
+/// How to add nodes, while the cluster is too small for three copies.
+pub(super) fn invitation(config: &NodeConfig, members: usize, options: &str) -> String {
     let machines = match usize::from(ClusterConfig::default().replicas).saturating_sub(members) {
         0 => return String::new(),
         1 => "one more machine",
@@ -243,9 +237,8 @@ pub(super) fn invitation(
         );
     }
     let mut command = format!(
-        "mydatastore start --join {} --token {}",
-        join_address(&peer),
-        token.unwrap_or("TOKEN")
+        "mydatastore start --join {} --token-file token",
+        join_address(&peer)
     );
     if let Some(single) = config.single_listen {
         if !single.ip().is_loopback() {
@@ -262,17 +255,12 @@ pub(super) fn invitation(
         command.push_str(" --tls-ca-cert-file FILE");
     }
     command.push_str(options);
-    let about = match token {
-        Some(_) => {
-            "Keep the token secret: other local users can see arguments, but not a --token-file.\n\
-             To see it again, run"
-        }
-        None => "To see the token, run",
-    };
     format!(
-        "To keep three copies, run this on {machines}:\n\n  {command}\n\n\
+        "To keep three copies, write the secret join token to a file:\n\n  \
+         (umask 077; mydatastore token --dir {dir} > token)\n\n\
+         Copy that file to {machines}, and run there:\n\n  {command}\n\n\
          Afterwards, always start all three nodes, this one too, with the --join list that they \
-         print.\n{about} `mydatastore token --dir {dir}`.\n"
+         print.\n"
     )
 }
 
@@ -351,12 +339,16 @@ mod tests {
 
     #[test]
     fn the_invitation_is_a_command_that_works_on_another_machine() {
-        let command = "mydatastore start --join db1 --token mds1-a --bind 0.0.0.0\n";
-        assert!(invitation(&config(), 1, Some("mds1-a"), "").contains(command));
-        assert!(invitation(&config(), 2, None, "").contains("--token TOKEN"));
-        assert!(invitation(&config(), 1, None, "").contains("this one too, with the --join list"));
-        assert_eq!(invitation(&config(), 3, Some("mds1-a"), ""), "");
-        let local = invitation(&NodeConfig::default(), 1, Some("mds1-a"), "");
+        let text = invitation(&config(), 1, "");
+        for part in [
+            "mydatastore token --dir data > token",
+            "mydatastore start --join db1 --token-file token --bind 0.0.0.0\n",
+            "this one too, with the --join list",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert_eq!(invitation(&config(), 3, ""), "");
+        let local = invitation(&NodeConfig::default(), 1, "");
         assert!(local.contains("--advertise HOST"), "{local}");
     }
 }

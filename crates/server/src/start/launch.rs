@@ -40,8 +40,6 @@ pub(super) struct Launch {
     pub(super) is_listed: bool,
     /// To be stored when the node has its first peer; none if it is stored already.
     pub(super) membership: Option<Membership>,
-    /// The token, if standard output is a place to show it.
-    pub(super) shown_token: Option<String>,
 }
 
 impl Launch {
@@ -141,13 +139,12 @@ impl Launch {
     }
 
     fn next_steps(&self, view: &ClusterView) -> String {
-        let token = self.shown_token.as_deref();
         match banner::failover(&self.config, view, self.is_listed) {
             Some(text) => text,
             None if self.is_listed && view.members.len() < 3 => {
                 "To add the other hosts, run the same command there.\n".to_owned()
             }
-            None => banner::invitation(&self.config, view.members.len(), token, &self.options),
+            None => banner::invitation(&self.config, view.members.len(), &self.options),
         }
     }
 

@@ -11,8 +11,7 @@
 //! 2. A wrong token, or a member that cannot be reached, is reported before anything is written.
 //!    Only a node that may form a cluster waits instead.
 //! 3. A new node, and a node without peers, accepts no client before its password is in force.
-//! 4. No password is printed, and no token is logged. The token goes to standard output, unless a
-//!    service manager or a container runtime collects that as a log.
+//! 4. Neither a password nor the token is printed, because any output may be kept as a log.
 //! 5. With seeds, or on the data directory of `serve`, `start` has the defaults of `serve` and
 //!    creates nothing. Existing deployments of the image and the package depend on this. For the
 //!    same reason, a cluster that nobody has used [makes way](unused) for seeds and for `init`.
@@ -36,7 +35,7 @@ mod setup;
 mod translation;
 mod unused;
 
-use std::io::{ErrorKind, IsTerminal};
+use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -214,7 +213,6 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         options: banner::options_to_repeat(&effective),
         is_listed: request.listed_as.is_some(),
         membership: membership.filter(|_| !has_peers),
-        shown_token: tokens.first().filter(|_| !is_logged()).map(Token::reveal),
     };
     let startup = Startup {
         is_alone,
@@ -263,13 +261,6 @@ pub(crate) fn token(args: &TokenArgs) -> Result<(), Failure> {
         ))
     })?;
     output::line(token.reveal())
-}
-
-/// Whether standard output is collected as a log, by systemd or by a container runtime.
-fn is_logged() -> bool {
-    let is_service = ["JOURNAL_STREAM", "NOTIFY_SOCKET"].map(environment);
-    let is_collected = is_service.iter().any(Option::is_some) || std::process::id() == 1;
-    is_collected && !std::io::stdout().is_terminal()
 }
 
 /// An option's value. Compose passes a variable that is not set as an empty one.

@@ -53,7 +53,6 @@ impl Node {
         let mut child = program()
             .current_dir(root)
             .env_remove("REDIS_PASSWORD")
-            .env_remove("JOURNAL_STREAM")
             .env_remove("NOTIFY_SOCKET")
             .arg("start")
             .args(arguments)
