@@ -12,6 +12,7 @@ mod healthcheck;
 mod help;
 mod manual;
 mod options;
+mod process_list;
 // The page describes the default build.
 #[cfg(test)]
 #[cfg(feature = "simulator")]
@@ -467,7 +468,9 @@ Examples:
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let cli = match options::parse(std::env::args_os().collect()) {
+    let words = std::env::args_os().collect();
+    process_list::hide_secrets();
+    let cli = match options::parse(words) {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version also come this way, with exit code 0. Nothing can be done when even

@@ -584,6 +584,10 @@ fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
             &["--requirepass", PASSWORD, "--backup", "b"],
         );
         node.says("redis://");
+        if cfg!(target_os = "linux") {
+            let shown = fs::read_to_string(format!("/proc/{}/cmdline", node.child.id())).unwrap();
+            assert!(shown.contains("--requirepass\0***********\0"), "{shown}");
+        }
         (node, logged_in(NODE))
     };
     let backup = |line: &str| {
