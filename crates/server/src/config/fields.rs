@@ -39,6 +39,11 @@ impl Field {
         format!("{}{}", super::ENV_PREFIX, self.name.to_uppercase())
     }
 
+    /// The variable that replaces its default, and that every other source overrides.
+    pub fn default_env(&self) -> String {
+        format!("{}DEFAULT_{}", super::ENV_PREFIX, self.name.to_uppercase())
+    }
+
     /// The flag, without its dashes.
     pub fn flag(&self) -> String {
         self.name.replace('_', "-")

@@ -29,6 +29,8 @@ const REDIS_KEYS: [(&str, &str); 8] = [
 pub enum Origin {
     /// Nobody said otherwise.
     Default,
+    /// A `MYDATASTORE_DEFAULT_*` variable, as the image sets them.
+    DefaultVariable,
     /// The TOML file.
     File,
     /// A `MYDATASTORE_*` variable.
@@ -42,7 +44,7 @@ impl fmt::Display for Origin {
         f.write_str(match self {
             Origin::Default => "default",
             Origin::File => "file",
-            Origin::Env => "env",
+            Origin::DefaultVariable | Origin::Env => "env",
             Origin::Flag => "flag",
         })
     }
@@ -146,6 +148,16 @@ impl Effective {
             redis: RedisOptions::default(),
         };
         for (index, field) in FIELDS.iter().enumerate() {
+            let variable = field.default_env();
+            if let Some(text) = env(&variable) {
+                effective.set(
+                    index,
+                    field,
+                    Origin::DefaultVariable,
+                    unquoted(&text),
+                    variable,
+                )?;
+            }
             if let Some(value) = table.get(field.name) {
                 let place = format!("{} in the configuration file", field.name);
                 let text = toml_text(value).map_err(|message| ConfigError::Value {
@@ -324,7 +336,9 @@ fn toml_text(value: &toml::Value) -> Result<String, String> {
 /// What a variable of the environment was surely meant to be, if no field has its name.
 pub fn mistyped(variable: &str) -> Option<String> {
     let name = variable.strip_prefix(super::ENV_PREFIX)?.to_lowercase();
-    let is_known = FIELDS.iter().any(|field| field.name == name);
+    let is_known = FIELDS
+        .iter()
+        .any(|field| field.name == name || field.default_env() == variable);
     let hint = similar(&name);
     let is_mistyped = !is_known && variable != super::ENV_CONFIG_FILE && !hint.is_empty();
     is_mistyped.then(|| format!("{variable} is not a known setting{hint}"))
@@ -386,7 +400,11 @@ mod tests {
     #[test]
     fn flag_beats_env_beats_file_beats_default() {
         let file = "zone = \"file\"\nweight = 10\nname = \"file\"\n";
-        let env = [("MYDATASTORE_ZONE", "env"), ("MYDATASTORE_WEIGHT", "20")];
+        let env = [
+            ("MYDATASTORE_ZONE", "env"),
+            ("MYDATASTORE_WEIGHT", "20"),
+            ("MYDATASTORE_DEFAULT_NAME", "image"),
+        ];
         let effective = load(Some(file), &env, &[("zone", "flag")]).unwrap();
         assert_eq!(effective.config.zone, "flag");
         assert_eq!(effective.config.weight, 20);
@@ -425,6 +443,7 @@ mod tests {
         for fine in [
             "MYDATASTORE_SEEDS",
             "MYDATASTORE_CONFIG",
+            "MYDATASTORE_DEFAULT_RESP_LISTEN",
             "MYDATASTORE_SERVICE_HOST",
         ] {
             assert_eq!(mistyped(fine), None);

@@ -242,7 +242,7 @@ mod tests {
     use super::super::redis_conf::{Directive, parse};
     use super::super::translation::translate;
     use super::*;
-    use crate::config::ConfigFlags;
+    use crate::config::{ConfigFlags, ProtectedMode};
 
     fn network() -> Network {
         let interfaces = ["192.0.2.1", "10.0.0.1", "127.0.0.1", "::1"];
@@ -354,10 +354,10 @@ mod tests {
     #[test]
     fn the_variables_of_the_image_open_the_redis_port_too() {
         let image = [
-            ("MYDATASTORE_RESP_LISTEN", "0.0.0.0:7101"),
-            ("MYDATASTORE_HTTP_LISTEN", "0.0.0.0:8101"),
-            ("MYDATASTORE_PEER_LISTEN", "0.0.0.0:9101"),
-            ("MYDATASTORE_PEER_ADVERTISE", "container:9101"),
+            ("MYDATASTORE_DEFAULT_RESP_LISTEN", "0.0.0.0:7101"),
+            ("MYDATASTORE_DEFAULT_HTTP_LISTEN", "0.0.0.0:8101"),
+            ("MYDATASTORE_DEFAULT_PEER_LISTEN", "0.0.0.0:9101"),
+            ("MYDATASTORE_DEFAULT_PEER_ADVERTISE", "container:9101"),
         ];
         assert_eq!(
             placed("port 7000", &image, &network()).unwrap(),
@@ -374,5 +374,36 @@ mod tests {
         )
         .unwrap();
         assert!(advertised.ends_with(" db1:9101"), "{advertised}");
+    }
+
+    #[test]
+    fn redis_conf_closes_what_the_image_opens() {
+        let dockerfile = include_str!("../../../../deploy/image/Dockerfile");
+        let env = |name: &str| {
+            let mut words = dockerfile.split_whitespace();
+            let value = words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+            value.map(str::to_owned)
+        };
+        let mut effective = Effective::unchecked(&ConfigFlags::default(), &env).unwrap();
+        assert!(effective.config.http_listen.ip().is_unspecified());
+        assert_eq!(effective.config.protected_mode, ProtectedMode::Off);
+
+        let file = parse("bind 127.0.0.1\nprotected-mode yes", "redis.conf").unwrap();
+        let listeners = translate(&file, &mut effective).unwrap().listeners;
+        listeners
+            .place_single(&mut effective, &network().interfaces)
+            .unwrap();
+        listeners.place_others(&mut effective, &network()).unwrap();
+        let config = effective.config;
+        let single = config.single_listen.unwrap();
+        for address in [
+            single,
+            config.resp_listen,
+            config.http_listen,
+            config.peer_listen,
+        ] {
+            assert_eq!(address.ip(), LOOPBACK, "{address}");
+        }
+        assert_ne!(config.protected_mode, ProtectedMode::Off);
     }
 }
