@@ -5,6 +5,7 @@
 //! 1. The keyspaces open only after they have all that the source had when it was last written.
 //! 2. A cut-over that fails or is interrupted leaves the source writable and the import running,
 //!    unless it may have taken effect.
+//! 3. It is refused while a Sentinel is seen to monitor the source.
 
 use bytes::Bytes;
 use mds_exec::Libraries;
@@ -178,6 +179,7 @@ pub fn finish(
                     master.connection.address
                 ));
             }
+            master.check_has_no_sentinel()?;
         }
         // Most of the lag is made up while the source is still serving.
         catch_up_all(&session, masters)?;

@@ -9,6 +9,7 @@ use mds_types::database::DATABASE_COUNT;
 
 use super::{Master, Reply};
 use crate::Result;
+use crate::error::refuse;
 
 /// The port that `INFO` shows for a replica that has announced none, as an import does.
 const NO_PORT: &str = ":0";
@@ -69,6 +70,20 @@ impl Master {
         Ok(Some(Vec::from_iter(hosts)))
     }
 
+    /// A Sentinel would promote a replica, which has no fence, once this server stops.
+    pub(crate) fn check_has_no_sentinel(&mut self) -> Result<()> {
+        let hosts = self.sentinels()?.unwrap_or_default();
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        refuse(format!(
+            "Sentinels on {} monitor {}, and would make a replica a second master after the \
+             cut-over. Stop them, or send each SENTINEL REMOVE with the master's name",
+            hosts.join(", "),
+            self.connection.address
+        ))
+    }
+
     /// The names of its users. `None` if they are unknown.
     pub(crate) fn users(&mut self) -> Result<Option<Vec<String>>> {
         let name = |name: &Reply| String::from_utf8_lossy(&name.text()).into_owned();
@@ -100,8 +115,8 @@ impl Master {
         };
         let mut warnings = Vec::from_iter(sentinels.map(|sentinels| {
             format!(
-                "{sentinels}. Stop them before you stop that server, or they promote a replica to \
-                 a second master."
+                "{sentinels}. Stop them before the cut-over, or they promote a replica to a \
+                 second master."
             )
         }));
         if !replicas.is_empty() {

@@ -97,6 +97,8 @@ struct Source {
     settings: Mutex<Vec<String>>,
     /// Further lines of `INFO`.
     info: Mutex<&'static str>,
+    /// The reply to `CLIENT LIST`, unless that is refused.
+    clients: Mutex<Option<&'static str>>,
     /// The next `SCAN` finds its connection closed.
     has_timed_out: Mutex<bool>,
 }
@@ -137,6 +139,10 @@ fn connect(source: &Arc<Source>) -> Vec<Master> {
                 return Vec::new();
             }
             ["SCAN", ..] => "*2\r\n+0\r\n*2\r\n+a\r\n+b",
+            ["CLIENT", "LIST", ..] => match *source.clients.lock().unwrap() {
+                Some(clients) => return bulk(clients.as_bytes()),
+                None => "-NOPERM no",
+            },
             ["RANDOMKEY"] => "+a",
             ["EXISTS", "a" | "b"] => ":1",
             ["EXISTS", _] => ":0",
@@ -339,6 +345,24 @@ fn a_cut_over_ignores_expiries_but_needs_the_master_of_the_present_stream() {
         let outcome = finish(session, &mut connect(&source), options, &|| Ok(()));
         assert!(format!("{outcome:?}").contains(expected), "{outcome:?}");
     }
+}
+
+#[test]
+fn a_cut_over_is_refused_before_the_fence_while_a_sentinel_monitors_the_source() {
+    let (cluster, source) = (Fake::default(), source());
+    *source.clients.lock().unwrap() = Some("id=4 addr=db2:5000 name=sentinel-0a-pubsub");
+    let options = Options {
+        fences: true,
+        compares_all: false,
+    };
+    let session = following(&cluster, "SADD a x y z;SET b 1");
+    let error = finish(session, &mut connect(&source), options, &|| Ok(())).unwrap_err();
+    assert!(
+        error.to_string().starts_with("Sentinels on db2 "),
+        "{error}"
+    );
+    assert!(source.settings.lock().unwrap().is_empty());
+    assert!(cluster.lock().load.is_some());
 }
 
 #[test]
