@@ -97,22 +97,27 @@ fn each_exercise_fails_while_blank_and_passes_when_solved() {
 #[ignore = "it builds a simulator, which takes minutes; the nightly job slow-tests runs it"]
 fn the_simulator_records_a_seed_that_fails_with_the_students_bug() {
     let dir = tempfile::tempdir().unwrap();
-    let simulate = || {
+    let simulate = |seeds| {
         exercise(
             dir.path(),
-            &["simulate", "write-quorum", "--seeds=2", "--no-open"],
+            &["simulate", "write-quorum", seeds, "--no-open"],
         )
     };
     let (files, copy) = (
         start(dir.path(), "write-quorum"),
         dir.path().join("write-quorum"),
     );
-    assert!(simulate().1.contains("a function is still blank"));
+    assert!(
+        simulate("--seeds=2")
+            .1
+            .contains("a function is still blank")
+    );
     solve(&copy, &files, None);
-    let (code, printed) = simulate();
+    let (code, printed) = simulate("--seeds=2");
     assert_eq!(code, 0, "{printed}");
     solve(&copy, &files, Some("WriteQuorumShort"));
-    let (code, printed) = simulate();
+    // It stops at the first seed that fails.
+    let (code, printed) = simulate("--seeds=1000");
     assert_eq!(code, 1, "{printed}");
     let recording = printed.lines().find_map(|it| it.split_once("for the lab:"));
     let events = fs::read_to_string(recording.unwrap().1.trim()).unwrap();

@@ -1,16 +1,18 @@
 //! The catalogue of planted bugs: how we know that the simulator would find real ones.
 //!
 //! Each [`Mutation`] is a well-known mistake of databases like this one, planted with
-//! [`mds_types::planted!`] where it would be made. Each is caught by a targeted test, or by a seed
-//! in `testing/sim/planted_bugs.txt`.
+//! [`mds_types::planted!`] where it would be made. Each is caught by a targeted test, or by the
+//! simulator's search for those in [`SEARCHED`].
 //!
 //! Only tests and the simulator depend on this crate, so a new entry does not rebuild the database.
 //! `tests/names.rs` checks that the source and the catalogue have the same names.
 
 pub mod engine;
+mod searched;
 
 use mds_types::mutation;
 pub use mds_types::mutation::ARE_PLANTED;
+pub use searched::SEARCHED;
 
 /// Declares the enum and the list of its variants.
 macro_rules! mutations {

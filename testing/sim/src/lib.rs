@@ -42,6 +42,7 @@ pub use {
     checks::exemptions::{Exemption, ExemptionTally},
     checks::oracle::Violation,
     runs::coverage::Coverage,
+    runs::progress::LinkTrial,
     runs::recipes::Destroyed,
     runs::run::{Report, Settings, run},
     runs::shrink::shrink,

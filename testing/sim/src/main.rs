@@ -1,5 +1,7 @@
 //! Runs simulated clusters from the command line.
 
+#[path = "main/bugs.rs"]
+mod bugs;
 #[path = "main/measure.rs"]
 mod measure;
 #[path = "main/page.rs"]
@@ -10,20 +12,17 @@ mod presets;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Display;
-use std::fs;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
-use std::ops::Range;
-use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{Args as ClapArgs, CommandFactory, Parser, Subcommand};
-use mds_mutations::{ARE_PLANTED, Mutation, switch};
+use mds_mutations::{ARE_PLANTED, switch};
 use mds_sim::batch::{Stopwatch, cores as machine_cores, for_each_seed};
 use mds_sim::coverage::SEEDS_MIN;
 use mds_sim::faults::{Counts, LongFault, SECOND_NS};
-use mds_sim::mutations::{CARGO_RUN, Hunter, Recorded, named, settings_for};
+use mds_sim::mutations::{CARGO_RUN, named, settings_for};
 use mds_sim::rings::RingConfig;
 use mds_sim::swarm::{Feature, Features, PAIRS_SEEDS_MIN, Pairs, Swarm, all_pairs, exclusion};
 use mds_sim::{
@@ -123,21 +122,7 @@ enum Command {
     Measure(measure::MeasureArgs),
     /// Runs the planted bugs and prints which seed caught each. Needs
     /// `--features mds-types/mutations`. Exits with 1 if one is not caught.
-    Mutations {
-        /// Maximum number of seeds for each bug.
-        #[arg(long, default_value_t = 1_000)]
-        seeds: u64,
-        /// First seed.
-        #[arg(long, default_value_t = 1)]
-        start: u64,
-        /// Runs only the bug of this name. May be repeated. Default: all bugs.
-        #[arg(long)]
-        bug: Vec<String>,
-        /// Writes the seeds to `testing/sim/planted_bugs.txt`, for the tests. Runs only the bugs in
-        /// that file by default, and tries their recorded seeds first.
-        #[arg(long)]
-        record: bool,
-    },
+    Mutations(bugs::BugsArgs),
     /// Lists the features that a seed can switch on, and the pairs that are never drawn together.
     Features,
     /// Runs one seed of the preset --classic, and prints a hash of all its events. Identical runs
@@ -325,12 +310,7 @@ fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
         }
         Command::Play { address } => perform(&address),
         Command::Measure(args) => measure::measure(&args),
-        Command::Mutations {
-            seeds,
-            start,
-            bug,
-            record,
-        } => run_mutations(start..start + seeds, &bug, record)?,
+        Command::Mutations(args) => bugs::search(&args)?,
         Command::Replay {
             seed,
             messages,
@@ -598,53 +578,6 @@ fn require_planted() -> Result<(), String> {
         true => Ok(()),
         false => Err(format!("this build has no planted bugs: use {CARGO_RUN}")),
     }
-}
-
-/// Returns whether all bugs were caught.
-fn run_mutations(
-    seeds: Range<u64>,
-    only: &[String],
-    records: bool,
-) -> Result<bool, Box<dyn Error>> {
-    require_planted()?;
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(Recorded::FILE);
-    let read =
-        || -> Result<_, Box<dyn Error>> { Ok(Recorded::parse(&fs::read_to_string(&path)?)?) };
-    let mut recorded = records.then(read).transpose()?;
-    let bugs: Vec<Mutation> = match (only, &recorded) {
-        ([], Some(recorded)) => recorded.bugs(),
-        ([], None) => (Mutation::ALL.iter().copied())
-            .filter(|bug| bug.shows_in_runs())
-            .collect(),
-        _ => only.iter().map(|it| named(it)).collect::<Result<_, _>>()?,
-    };
-    let seed_of = |bug: &Mutation| recorded.as_ref()?.seed(*bug);
-    let first: Vec<Option<u64>> = bugs.iter().map(seed_of).collect();
-
-    // A planted bug may panic. The run reports that as a violation.
-    std::panic::set_hook(Box::new(|_| {}));
-    println!("{:<26} {:>6}  caught by", "planted bug", "seeds");
-    let (hunter, mut caught, mut written) = (Hunter::default(), 0, Ok(()));
-    let hunt = |place: u64| {
-        let place = place as usize;
-        hunter.hunt(bugs[place], first[place].into_iter().chain(seeds.clone()))
-    };
-    for_each_seed(0..bugs.len() as u64, machine_cores(), hunt, |result| {
-        let name = format!("{:?}", result.mutation);
-        let Some((seed, invariant)) = result.by else {
-            return println!("{name:<26} {:>6}  NOT CAUGHT", result.seeds);
-        };
-        println!("{name:<26} {:>6}  {invariant} (seed {seed})", result.seeds);
-        caught += 1;
-        // After each bug, so that an interrupted search is not lost.
-        if let Some(recorded) = &mut recorded {
-            recorded.set(result.mutation, seed);
-            written = fs::write(&path, recorded.to_string());
-        }
-    });
-    written?;
-    println!("{caught} of {} caught", bugs.len());
-    Ok(caught == bugs.len())
 }
 
 fn print_counts(title: &str, counts: &BTreeMap<&str, impl Display>) {

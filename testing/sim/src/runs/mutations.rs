@@ -2,23 +2,28 @@
 //!
 //! A seed counts only if it passes without the bug, so that nothing else is mistaken for it.
 
+mod scenarios;
+
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use mds_mutations::{Mutation, is_on, switch};
 
+use crate::runs::progress::LinkTrial;
 use crate::runs::recipes::Destroyed;
 use crate::runs::run::{Settings, run};
 use crate::runs::swarm::Swarm;
-use crate::world::deployment::Trial;
-use crate::world::faults::{Action, FaultConfig, LongFault, SECOND_NS, Schedule, Traffic, around};
+use crate::world::faults::{FaultConfig, LongFault, Schedule};
 use crate::world::feature::Feature;
 use crate::world::regions::RegionTrial;
 use crate::world::rings::RingConfig;
 
 /// The command that runs a simulator with planted bugs.
 pub const CARGO_RUN: &str = "cargo run --release -p mds-sim --features mds-types/mutations";
+
+/// The budget of a search. After a change that gives every seed another run, it misses a bug that
+/// one seed in twenty catches with a probability of 5 in 10^23.
+pub const SEARCH_SEEDS: u64 = 1_000;
 
 /// What became of one planted bug.
 #[derive(Clone, Debug)]
@@ -52,32 +57,31 @@ pub(crate) fn switched_on() -> Option<Mutation> {
     Mutation::ALL.iter().copied().find(|it| is_on(*it))
 }
 
-/// How the runs of a bug are made. Those of the changes of the ring are drawn with such changes.
+/// How the runs of a bug are made.
 pub fn settings_for(mutation: Mutation) -> Settings {
-    let is_of_rings = matches!(
-        mutation,
-        Mutation::UnionQuorum
-            | Mutation::StageWithoutAcks
-            | Mutation::StaleRingServed
-            | Mutation::VerifiedAcrossTopologies
-    );
     let with_backups = |settings| Settings {
         backups: Some(true),
         ..settings
     };
     let with_only = |features: &[Feature]| Settings::of_swarm(Swarm::only(features));
     match mutation {
-        Mutation::FloorIgnored => Settings {
-            schedule: Some(slow_clocks_out_of_sight()),
-            faults_ns: SLOW_CLOCK_EVERY_NS * SLOW_CLOCKS as u64,
-            ..Settings::default()
-        },
+        Mutation::FloorIgnored => scenarios::slow_clocks_out_of_sight(),
+        Mutation::CopyAccepted => scenarios::old_copy_restored(),
+        Mutation::FreshOnRing => scenarios::directory_wiped(),
+        Mutation::EpochInOrder => scenarios::epochs_heard_late(),
+        Mutation::VoteNotSynced => scenarios::power_lost_in_elections(),
+        Mutation::SegmentDroppedFirst => scenarios::power_lost_in_flushes(),
+        Mutation::FailureIsNotFound => scenarios::two_disks_unreadable(),
+        Mutation::StaleRingServed | Mutation::VerifiedAcrossTopologies => {
+            scenarios::ring_changes_beside_a_late_node()
+        }
+        Mutation::RestampBlind => scenarios::streams_reset(),
+        Mutation::PipelinedReadsRace => scenarios::late_reads(),
         Mutation::PromisePassed
         | Mutation::PromiseForgotten
         | Mutation::NothingReserved
         | Mutation::NewerCounts
         | Mutation::NewerCountsForRead
-        | Mutation::RestampBlind
         | Mutation::SideForgotten
         | Mutation::BuiltUponForgotten
         | Mutation::MinorityIgnored
@@ -97,18 +101,13 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         },
         Mutation::FateByFirstKey
         | Mutation::PipelinedWritesRace
-        | Mutation::PipelinedReadsRace
         | Mutation::GapIgnored
         | Mutation::EarlyRecordMerged
         | Mutation::GapCountsAsConsistent
         | Mutation::PendingFlagIgnored
         | Mutation::ResentRunsAgain
         | Mutation::WeakWritePassesSequencer => Settings::resp(),
-        Mutation::FrontOnMachineClock => Settings {
-            schedule: Some(one_clock_far_behind()),
-            faults: Some(FaultConfig::none()),
-            ..Settings::resp()
-        },
+        Mutation::FrontOnMachineClock => scenarios::one_clock_far_behind(),
         Mutation::DamagedFrameSkipped | Mutation::SwapBeforeMark | Mutation::RefillCountsEarly => {
             Settings::default().damaging()
         }
@@ -120,10 +119,7 @@ pub fn settings_for(mutation: Mutation) -> Settings {
             has_volatile_cache: true,
             ..Settings::resp()
         },
-        Mutation::GapEvicts => Settings {
-            has_mixed_cache: true,
-            ..Settings::resp()
-        },
+        Mutation::GapEvicts => scenarios::mixed_cache(),
         // The two nodes that are kept apart are then the other replicas of every partition.
         Mutation::RefillFromOneSource => Settings {
             nodes: Some(3),
@@ -153,49 +149,44 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::LoadKeepsOldEpochs => with_backups(Settings::resp()),
         Mutation::DeltaOfOneMember
         | Mutation::DeltaReadsListersOnly
-        | Mutation::DeltaKeepsNewer
         | Mutation::DeltaWithoutIndex
         | Mutation::DeltaSinceWatermark
         | Mutation::DroppedRowsUnnoticed
-        | Mutation::MinorityKeyClosed
         | Mutation::GreatestForgotten
         | Mutation::DeltaLacksPending
         | Mutation::PendingCountsAsStored
-        | Mutation::DeltaIgnoresFlush
-        | Mutation::PositionBeforeStore => Settings {
+        | Mutation::DeltaIgnoresFlush => Settings {
             votes: Some(true),
             has_followers: true,
             ..Settings::default()
         },
-        // These need a write that the followers' node sees without being its replica. Other faults
-        // leave too few deltas for that.
-        Mutation::PendingKeyClosed | Mutation::PositionWithoutMember => Settings {
-            nodes: Some(5),
-            schedule: Some(Schedule::new()),
-            faults: Some(FaultConfig::none()),
-            votes: Some(true),
-            has_followers: true,
-            ..Settings::default()
-        },
+        Mutation::MinorityKeyClosed
+        | Mutation::DeltaKeepsNewer
+        | Mutation::PendingKeyClosed
+        | Mutation::PositionBeforeStore
+        | Mutation::PositionWithoutMember => scenarios::undisturbed_followers(),
         Mutation::LocalCountsAnyRegion | Mutation::LocalReadUnrepaired => {
             Settings::default().in_regions(RegionTrial::RandomFaults)
         }
         // Without faults, far more commands succeed, and a run is short.
-        Mutation::DatabaseReadsLocal | Mutation::VotersIgnoreRegions => Settings {
+        Mutation::DatabaseReadsLocal => Settings {
             schedule: Some(Schedule::new()),
             faults: Some(FaultConfig::none()),
             ..Settings::resp().in_regions(RegionTrial::RandomFaults)
         },
+        Mutation::VotersIgnoreRegions => scenarios::quiet_regions(),
         Mutation::EachIsCount
         | Mutation::RelayAcksForAll
         | Mutation::SilentRelayAwaited
         | Mutation::RelayedAndSent
         | Mutation::UnchosenRecordSkipped
         | Mutation::ReunionClosesAtOnce => Settings::default().in_regions(RegionTrial::CutOff),
-        Mutation::StallsForgotten
-        | Mutation::SmallPingsSuffice
-        | Mutation::RateIgnored
-        | Mutation::PublisherUnthrottled => Settings::drawn(Trial::OneSickNode),
+        Mutation::StallsForgotten | Mutation::SmallPingsSuffice => {
+            scenarios::sick_links(LinkTrial::Loss)
+        }
+        Mutation::RateIgnored | Mutation::PublisherUnthrottled => {
+            scenarios::sick_links(LinkTrial::Flood)
+        }
         Mutation::LinkKeepsFlushedKeys => with_only(&[Feature::SinglePort, Feature::RedisReplica]),
         Mutation::StalledBackupIsWell => with_only(&[Feature::SinglePort, Feature::StalledBackup]),
         Mutation::ClosedKeyspaceIsWell => {
@@ -230,50 +221,8 @@ pub fn settings_for(mutation: Mutation) -> Settings {
             votes: Some(false),
             ..Settings::default()
         },
-        _ if is_of_rings => Settings {
-            rings: None,
-            ..Settings::default()
-        },
         _ => Settings::default(),
     }
-}
-
-/// How often a clock goes wrong where nobody hears of it, and how far apart, nanoseconds.
-const SLOW_CLOCKS: usize = 3;
-const SLOW_CLOCK_EVERY_NS: u64 = 15 * SECOND_NS;
-
-/// A floor follows the slowest clock that the leader has heard of lately. So only who was cut off
-/// for long, with a clock that went back meanwhile, may know of an epoch the floor of which lies
-/// ahead of its own time, and must not stamp below it. That is too rare to wait for: the schedule
-/// is written by hand. The seed draws all the rest.
-fn slow_clocks_out_of_sight() -> Schedule {
-    let episode = |number: usize| {
-        let node = number % 3;
-        let at_ns = number as u64 * SLOW_CLOCK_EVERY_NS;
-        let cut = Action::Cut {
-            name: "node cut off",
-            traffic: Traffic::Everything,
-            pairs: around(node, 5),
-            for_ns: 11 * SECOND_NS,
-        };
-        let jump = Action::ClockJump {
-            node,
-            by_us: -2_500_000,
-            for_ns: 14 * SECOND_NS,
-        };
-        [(at_ns, cut), (at_ns, jump)]
-    };
-    (0..SLOW_CLOCKS).flat_map(episode).collect()
-}
-
-/// Drawn faults have such a clock too rarely for a short search.
-fn one_clock_far_behind() -> Schedule {
-    let jump = Action::ClockJump {
-        node: 0,
-        by_us: -3_600_000_000,
-        for_ns: Settings::resp().faults_ns,
-    };
-    vec![(0, jump)]
 }
 
 /// Searches for seeds that catch bugs. Threads can share it.
@@ -316,81 +265,5 @@ impl Hunter {
             passing().insert(key);
         }
         passes
-    }
-}
-
-/// Bugs that the simulator catches, each with a seed that does.
-pub struct Recorded(Vec<(Mutation, Option<u64>)>);
-
-impl Recorded {
-    /// The file, from the directory of this crate.
-    pub const FILE: &str = "planted_bugs.txt";
-
-    /// Parses the file: on each line a name, and a seed once it is recorded.
-    ///
-    /// # Errors
-    /// A line names no bug, or its seed is no number.
-    pub fn parse(text: &str) -> Result<Recorded, String> {
-        let entry = |line: &str| {
-            let mut words = line.split_whitespace();
-            let bug = named(words.next().unwrap_or_default())?;
-            let seed = words.next().map(str::parse).transpose();
-            Ok((bug, seed.map_err(|error| format!("{line}: {error}"))?))
-        };
-        let lines = text.lines().filter(|line| !line.starts_with('#'));
-        lines.map(entry).collect::<Result<_, _>>().map(Recorded)
-    }
-
-    /// The bugs, in the order of the file.
-    pub fn bugs(&self) -> Vec<Mutation> {
-        self.0.iter().map(|(bug, _)| *bug).collect()
-    }
-
-    /// The recorded seed of a bug.
-    pub fn seed(&self, bug: Mutation) -> Option<u64> {
-        self.0.iter().find(|it| it.0 == bug)?.1
-    }
-
-    /// Records the seed of a bug, and adds the bug if it is new.
-    pub fn set(&mut self, bug: Mutation, seed: u64) {
-        match self.0.iter_mut().find(|it| it.0 == bug) {
-            Some(entry) => entry.1 = Some(seed),
-            None => self.0.push((bug, Some(seed))),
-        }
-    }
-}
-
-impl fmt::Display for Recorded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "# Planted bugs, each with a seed that catches it. Those without a test must be here."
-        )?;
-        writeln!(
-            f,
-            "# To record the seeds again, or to add a bug with --bug NAME:"
-        )?;
-        writeln!(f, "# {CARGO_RUN} -- mutations --record")?;
-        self.0.iter().try_for_each(|(bug, seed)| match seed {
-            Some(seed) => writeln!(f, "{bug:?} {seed}"),
-            None => writeln!(f, "{bug:?}"),
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn recorded_seeds_are_read_back() {
-        let mut recorded = Recorded::parse("# Seeds.\nHintCounts 3\nUnionQuorum\n").unwrap();
-        recorded.set(Mutation::HintCounts, 4);
-        recorded.set(Mutation::BatchTorn, 5);
-        let read = Recorded::parse(&recorded.to_string()).unwrap();
-        let seeds: Vec<_> = read.bugs().into_iter().map(|bug| read.seed(bug)).collect();
-        assert_eq!(seeds, [Some(4), None, Some(5)]);
-        assert!(Recorded::parse("NoSuchBug 1").is_err());
-        assert!(Recorded::parse("HintCounts x").is_err());
     }
 }

@@ -22,6 +22,7 @@ use crate::checks::exemptions::Exemption;
 use crate::checks::oracle::Violation;
 use crate::random::Random;
 use crate::runs::programs::{archive, redis_replica, stray_writes};
+use crate::runs::progress::LinkTrial;
 use crate::runs::recipes::{self, Destroyed};
 use crate::runs::regions;
 use crate::runs::swarm::{self, Swarm};
@@ -109,6 +110,8 @@ pub struct Settings {
     /// The configuration of the cluster is drawn, and this happens to it. None: N is 3 at first,
     /// and all nodes have the same settings.
     pub trial: Option<Trial>,
+    /// With [`Trial::OneSickNode`]: three equal nodes meet this, and no sick node.
+    pub link_trial: Option<LinkTrial>,
     /// The cluster is in several regions, which are drawn, and this happens to it.
     pub regions: Option<RegionTrial>,
     /// A node's store is damaged for good. None: in a share of the runs that draw their faults.
@@ -260,6 +263,7 @@ impl Default for Settings {
             votes: None,
             is_resp: false,
             trial: None,
+            link_trial: None,
             regions: None,
             checks_health: false,
             has_damage: None,
@@ -352,7 +356,10 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let faults = settings.faults.clone().unwrap_or(drawn_faults);
     let drawn_rings = RingConfig::draw(&mut random.part("rings", 0));
     let drawn_rings = drawn_rings.in_drawn_mode(&mut random.part("ring mode", 0), settings.is_auto);
-    let deployment = settings.trial.map(|it| Deployment::draw(&random, it));
+    let deployment = settings.trial.map(|trial| match settings.link_trial {
+        Some(_) => Deployment::of_three_equal_nodes(trial),
+        None => Deployment::draw(&random, trial),
+    });
     let drawn_rings = deployment.as_ref().map_or(drawn_rings, Deployment::rings);
     let layout = settings.regions.map(|it| Layout::draw(&random, it));
     let drawn_rings = layout.as_ref().map_or(drawn_rings, Layout::rings);
@@ -435,6 +442,9 @@ fn live(seed: u64, settings: &Settings) -> Report {
     }
     if birth(&mut world, &random, settings.is_birth_hard) {
         match (one_sick_node, cut_off) {
+            (Some(deployment), _) if let Some(trial) = settings.link_trial => {
+                progress::suffer_links(&mut world, &random, deployment, trial);
+            }
             (Some(deployment), _) => progress::suffer(&mut world, &random, deployment),
             (_, Some(layout)) => regions::cut_off::suffer(&mut world, &random, layout),
             _ if settings.is_resp => redis::suffer(&mut world, &random, settings, &rings),

@@ -219,6 +219,19 @@ impl Deployment {
         }
     }
 
+    pub(crate) fn of_three_equal_nodes(trial: Trial) -> Deployment {
+        Deployment {
+            trial,
+            founders: 3,
+            late: 0,
+            quorums: majorities_of(3),
+            changes: Vec::new(),
+            limits: Vec::new(),
+            cache: None,
+            epoch_interval_ms: 1_000,
+        }
+    }
+
     pub(crate) fn rings(&self) -> RingConfig {
         RingConfig {
             is_looked_after: true,

@@ -39,6 +39,15 @@ const FLOOD_NS_MAX: u64 = 60 * SECOND_NS;
 /// Beside a flood, each of a command's round trips may wait for a full window.
 const FLOODED_WAIT_NS_MAX: u64 = 4 * SECOND_NS;
 
+/// What happens to the links of a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LinkTrial {
+    /// One node loses packets.
+    Loss,
+    /// One client sends far more than thin links carry.
+    Flood,
+}
+
 /// A third of the runs has a node that loses packets, and another third a flood.
 pub(super) fn suffer(world: &mut World, random: &mut Random, deployment: &Deployment) {
     // A node that refuses large values would leave their writes without a healthy majority.
@@ -46,9 +55,16 @@ pub(super) fn suffer(world: &mut World, random: &mut Random, deployment: &Deploy
         return;
     }
     match random.below(3) {
-        0 => suffer_loss(world, random),
-        1 => suffer_flood(world, random),
+        0 => suffer_trial(world, random, LinkTrial::Loss),
+        1 => suffer_trial(world, random, LinkTrial::Flood),
         _ => {}
+    }
+}
+
+pub(super) fn suffer_trial(world: &mut World, random: &mut Random, trial: LinkTrial) {
+    match trial {
+        LinkTrial::Loss => suffer_loss(world, random),
+        LinkTrial::Flood => suffer_flood(world, random),
     }
 }
 

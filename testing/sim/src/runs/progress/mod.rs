@@ -40,6 +40,7 @@ use crate::world::faults::SECOND_NS;
 use crate::world::faults::sickness::Sickness;
 use crate::world::feature::Feature;
 pub(crate) use contents::flush_and_await_empty_stores;
+pub use links::LinkTrial;
 pub(crate) use mixed_cache::check_mixed_cache;
 use probes::Demand;
 pub(crate) use probes::{FIRST_CLIENT, Probes};
@@ -81,6 +82,18 @@ pub(super) fn prepare(world: &mut World, deployment: &Deployment) {
     for node in 0..world.founders {
         world.probes.add_to(node, deployment, &mut world.env);
     }
+}
+
+/// Only the links are sick.
+pub(crate) fn suffer_links(
+    world: &mut World,
+    random: &Random,
+    deployment: &Deployment,
+    trial: LinkTrial,
+) {
+    await_feature_level(world);
+    prepare(world, deployment);
+    links::suffer_trial(world, &mut random.part("sickness", 0), trial);
 }
 
 /// The ring changes while all nodes are healthy. Then one node is sick for a while.
