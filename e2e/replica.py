@@ -178,7 +178,7 @@ class Trial:
                 said = process.communicate()[1]
             expected = ["cluster" if process.returncode else "replica"]
             # Another node may hear a moment later that the databases are open.
-            wait("a side accepts writes", self.writable_sides, patience_s=2)
+            wait("a side accepts writes", self.writable_sides)
             sides = self.writable_sides()
             if sides != expected or (process.returncode > 0 and "interrupted" not in said):
                 sys.exit(f"FAILED: {sides} accept writes after exit code {process.returncode}: {said}")

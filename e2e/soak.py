@@ -14,6 +14,10 @@ times are too short to compare.
 
 Short epochs add one error that a real cluster does not have: replicas refuse a plain write that has been in flight for
 a whole epoch. Such a write is sent once more, and counted.
+
+With `--busy-machine`, nothing has to be fast. Requests get 10 s, and a plain write is repeated while it fails in that
+way. After a warning the load waits until `status` is well again, which it has to become without help. Of the
+last three periods, the lowest counts.
 """
 
 from __future__ import annotations
@@ -43,6 +47,8 @@ SAMPLE_EVERY_S = 0.5
 MIB = 1 << 20
 #: The default of the nodes. A write that fails this late has timed out.
 REQUEST_TIMEOUT_MS = 2_000
+BUSY_REQUEST_TIMEOUT_MS = 10_000
+BUSY_REPEATS_MAX = 100
 
 #: Each part of the load adds and removes this many items in a step.
 ITEMS = 4
@@ -71,8 +77,10 @@ FIGURES = (DISK, MEMORY, FILES, DESCRIPTORS, CPU, START)
 class Load:
     """The application. Items are numbered, so each reply follows from the number of the step."""
 
-    def __init__(self, seed: int, epoch_ms: int) -> None:
+    def __init__(self, seed: int, epoch_ms: int, is_machine_busy: bool) -> None:
         self.random, self.epoch_ms = random.Random(seed), epoch_ms
+        self.is_machine_busy = is_machine_busy
+        self.timeout_ms = BUSY_REQUEST_TIMEOUT_MS if is_machine_busy else REQUEST_TIMEOUT_MS
         self.next_item = self.requests = self.resent = 0
 
     def text(self, size: int) -> str:
@@ -87,14 +95,15 @@ class Load:
                 sys.exit(f"FAILED: {command[:3]} replied {reply!r} instead of {wanted!r}")
 
     def send_plain_write(self, client: Client, expected: list[tuple[Command, object]]) -> None:
-        began = time.monotonic()
-        try:
-            self.send(client, expected)
-        except ReplyError:
-            if not self.epoch_ms <= (time.monotonic() - began) * 1000 < REQUEST_TIMEOUT_MS:
-                raise
-            self.resent += 1
-            self.send(client, expected)
+        for _ in range(BUSY_REPEATS_MAX if self.is_machine_busy else 1):
+            began = time.monotonic()
+            try:
+                return self.send(client, expected)
+            except ReplyError:
+                if not self.epoch_ms <= (time.monotonic() - began) * 1000 < self.timeout_ms:
+                    raise
+                self.resent += 1
+        self.send(client, expected)
 
     def fill(self, single: Client, cluster: Client) -> None:
         """Brings the live data to its constant size."""
@@ -157,6 +166,7 @@ class Soak:
     def __init__(self, nodes: list[Node], backups: Path, load: Load) -> None:
         self.nodes, self.backups, self.load = nodes, backups, load
         self.backup_epochs: list[int] = []
+        self.warnings = 0
 
     def epoch(self) -> int:
         return int(self.nodes[0].get("/v1/epochs?limit=1")["epoch"])
@@ -193,7 +203,14 @@ class Soak:
         """Of each figure, that of the worst node."""
         health = self.nodes[0].get("/v1/health")
         if health["level"] != "well":
-            sys.exit(f"FAILED: status warns in epoch {self.epoch()}: {health['summary']}")
+            warning = f"status warns in epoch {self.epoch()}: {health['summary']}"
+            if not self.load.is_machine_busy:
+                sys.exit(f"FAILED: {warning}")
+            print(warning, flush=True)
+            self.warnings += 1
+        if self.load.is_machine_busy:
+            # Epochs that are not verified yet keep their files.
+            self.await_health()
         kept = self.kept_for_backups()
         sizes = [node.file_sizes(kept) for node in self.nodes]
         return {
@@ -203,7 +220,7 @@ class Soak:
             DESCRIPTORS: max(node.descriptors() for node in self.nodes),
         }
 
-    def serve(self, node: Node, until_epoch: int) -> dict[Figure, float]:
+    def serve(self, node: Node, until_epoch: int, samples_min: int) -> dict[Figure, float]:
         """Runs the load through a node, and returns the mean of each figure."""
         cpu_s, requests = sum(it.cpu_s() for it in self.nodes), self.load.requests
         samples = [self.sample()]
@@ -215,7 +232,7 @@ class Soak:
                     self.load.step(*clients)
                     time.sleep(max(0.0, due - time.monotonic()))
                 samples.append(self.sample())
-                if self.epoch() >= until_epoch:
+                if self.epoch() >= until_epoch and len(samples) > samples_min:
                     break
         cpu_s = sum(it.cpu_s() for it in self.nodes) - cpu_s
         means = {figure: statistics.mean(it[figure] for it in samples) for figure in samples[0]}
@@ -232,8 +249,11 @@ class Soak:
     def period(self, number: int, epochs: int) -> dict[Figure, float]:
         """The figures of its second half."""
         node, first = self.nodes[number % len(self.nodes)], self.epoch()
-        self.serve(node, first + epochs // 2)
-        figures = self.serve(node, first + epochs)
+        # Epochs also pass while the load waits. It still has to do half of what an idle machine does.
+        idle_samples = epochs // 2 * self.load.epoch_ms / 1000 / SAMPLE_EVERY_S
+        samples_min = int(idle_samples / 2) if self.load.is_machine_busy else 1
+        self.serve(node, first + epochs // 2, samples_min)
+        figures = self.serve(node, first + epochs, samples_min)
         node.cli("backup", "create", str(self.backups), "--keep", "2")
         self.backup_epochs.append(self.epoch())
         node.cli("backup", "verify", str(self.backups))
@@ -252,13 +272,16 @@ def run(soak: Soak, epochs: int) -> None:
         figures = soak.period(number, epochs // PERIODS)
         periods.append(figures)
         print_row(str(soak.epoch()), [f"{figures[it]:.2f}" if it in figures else "" for it in FIGURES])
-    growth = {it: periods[-1][it] / max(periods[0][it], it.least) for it in FIGURES}
+    # A leak shows in each of the last periods, and work that a busy machine has delayed only in some.
+    last = periods[-3:] if soak.load.is_machine_busy else periods[-1:]
+    final = {it: min(period[it] for period in last if it in period) for it in FIGURES}
+    growth = {it: final[it] / max(periods[0][it], it.least) for it in FIGURES}
     print_row("growth", [f"{growth[it]:.2f}" for it in FIGURES])
     judged = [it for it in FIGURES if not it.needs_long_run or epochs >= LONG_RUN_EPOCHS]
     if grown := [it.name for it in judged if growth[it] > GROWTH_MAX]:
         sys.exit(f"FAILED: more than {GROWTH_MAX} times the first period: {', '.join(grown)}")
     load = soak.load
-    print(f"ok: {load.requests:,} requests, {load.resent} sent twice, none failed, and `status` never warned")
+    print(f"ok: {load.requests:,} requests, {load.resent} sent again, none failed, and {soak.warnings} warnings")
 
 
 def main() -> None:
@@ -269,15 +292,18 @@ def main() -> None:
     parser.add_argument("--epoch-ms", type=int, default=100, help="more on a slow machine; default: %(default)s")
     parser.add_argument("--port", type=int, default=16_379, help="of the first node; default: %(default)s")
     parser.add_argument("--seed", type=int, default=1, help="of the values; default: %(default)s")
+    parser.add_argument("--busy-machine", action="store_true", help="nothing has to be fast")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory(prefix="mds-soak-") as folder, contextlib.ExitStack() as stack:
         home = Path(folder)
         # The record cache is a ring buffer. At its default size, it would still be filling at the end of a short run.
         flags = ["--epoch-interval-ms", str(options.epoch_ms), "--cache-bytes-max", "2MiB"]
+        load = Load(options.seed, options.epoch_ms, is_machine_busy=options.busy_machine)
+        flags += ["--request-timeout-ms", str(load.timeout_ms)]
         try:
             nodes = start_cluster(options.binary.resolve(), home, options.port, options.nodes, flags, stack)
-            run(Soak(nodes, home / "backups", Load(options.seed, options.epoch_ms)), options.epochs)
+            run(Soak(nodes, home / "backups", load), options.epochs)
         except (SystemExit, OSError, ReplyError) as failure:
             for log in sorted(home.glob("*.log")):
                 problems = [it for it in log.read_text().splitlines() if "WARN" in it or "ERROR" in it]

@@ -113,7 +113,7 @@ class Node:
             sys.exit(f"node-{self.number} ended with code {code}: see {self.home}.log")
 
     def fetch(self, path: str) -> str:
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.http_port}{path}", timeout=5) as answer:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.http_port}{path}", timeout=30) as answer:
             text: str = answer.read().decode()
             return text
 

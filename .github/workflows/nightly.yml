@@ -30,6 +30,7 @@ jobs:
           - page
           - deployments
           - slow-tests
+          - times
           - advisories
     steps:
       - uses: actions/checkout@v6

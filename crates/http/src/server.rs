@@ -59,7 +59,7 @@ impl From<TcpListener> for Listeners {
 }
 
 /// Serves until `shutdown` completes, then lets requests in progress finish, for
-/// [`limits::DRAIN_TIMEOUT`] at most.
+/// [`limits::DRAIN_TIMEOUT`] at most. Returns how many connections were still busy then.
 ///
 /// Clients may speak TLS, or have to, as `tls` says.
 pub async fn serve(
@@ -68,7 +68,7 @@ pub async fn serve(
     connections_max: u32,
     tls: Tls,
     shutdown: impl Future<Output = ()>,
-) {
+) -> usize {
     let connections_max = connections_max.max(1);
     let connections = Arc::new(Semaphore::new(connections_max as usize));
     let (stop, stopping) = watch::channel(false);
@@ -91,14 +91,16 @@ pub async fn serve(
     let all = connections.acquire_many(connections_max);
     if tokio::time::timeout(limits::DRAIN_TIMEOUT, all)
         .await
-        .is_err()
+        .is_ok()
     {
-        let left = connections_max as usize - connections.available_permits();
-        tracing::warn!(
-            left,
-            "closing HTTP connections that were still busy at shutdown"
-        );
+        return 0;
     }
+    let left = connections_max as usize - connections.available_permits();
+    tracing::warn!(
+        left,
+        "closing HTTP connections that were still busy at shutdown"
+    );
+    left
 }
 
 /// The routes of a node that admits no clients yet. All but `/health` answer 503 with the reason.

@@ -95,47 +95,46 @@ fn garbage_is_refused_and_harms_nobody() {
 fn overload_is_shed_at_once_and_health_does_not_care() {
     let served = Served::with(|settings| {
         settings.requests_max = 1;
-        settings.request_timeout_ms = 100;
+        settings.request_timeout_ms = 600_000;
     });
     served.database.hang();
-    std::thread::scope(|scope| {
-        let hanging = scope.spawn(|| served.get("/v1/kv/a"));
-        while served.database.asked() == 0 {
-            std::thread::yield_now();
-        }
-        let start = Instant::now();
-        let shed = served.get("/v1/kv/a");
-        assert_eq!(shed.status, 503);
-        assert_eq!(shed.header("retry-after"), "1");
-        assert_eq!(served.get("/health").status, 200);
-        assert_eq!(served.get("/ready").status, 200);
-        assert!(start.elapsed() < Duration::from_secs(4));
-        // And what the database never answers is given up in the end.
-        assert_eq!(hanging.join().unwrap().status, 504);
-    });
+    let mut hanging = TcpStream::connect(served.addr).unwrap();
+    hanging
+        .write_all(b"GET /v1/kv/a HTTP/1.1\r\nhost: x\r\n\r\n")
+        .unwrap();
+    while served.database.asked() == 0 {
+        std::thread::yield_now();
+    }
+    let shed = served.get("/v1/kv/a");
+    assert_eq!(shed.status, 503);
+    assert_eq!(shed.header("retry-after"), "1");
+    assert_eq!(served.get("/health").status, 200);
+    assert_eq!(served.get("/ready").status, 200);
     let metrics = String::from_utf8(served.get("/metrics").body).unwrap();
     assert!(
         metrics.contains("mydatastore_http_requests_shed_total 1"),
         "{metrics}"
     );
+    assert_eq!(served.shut_down(), 1, "the first request still hangs");
+}
+
+#[test]
+fn what_the_database_never_answers_is_given_up() {
+    let served = Served::with(|settings| settings.request_timeout_ms = 100);
+    served.database.hang();
+    assert_eq!(served.get("/v1/kv/a").status, 504);
 }
 
 #[test]
 fn shutdown_waits_for_the_request_in_progress_only() {
-    let mut served = Served::with(|settings| settings.request_timeout_ms = 600_000);
+    let served = Served::with(|settings| settings.request_timeout_ms = 600_000);
     let mut idle = TcpStream::connect(served.addr).unwrap();
     idle.write_all(b"GET /health HTTP/1.1\r\nhost: x\r\n\r\n")
         .unwrap();
     let mut first = [0; 12];
     idle.read_exact(&mut first).unwrap();
     assert_eq!(&first, b"HTTP/1.1 200");
-    let start = Instant::now();
-    drop(served.stop.take());
-    served.thread.take().unwrap().join().unwrap();
-    assert!(
-        start.elapsed() < crate::limits::DRAIN_TIMEOUT,
-        "an idle client held it up"
-    );
+    assert_eq!(served.shut_down(), 0, "an idle client held it up");
 }
 
 #[test]

@@ -24,7 +24,7 @@ mod watch;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
 use mds_cluster::state::{Blocker, Quorums, WaitsFor};
@@ -49,7 +49,7 @@ struct Served {
     database: Arc<FakeDatabase>,
     agent: ureq::Agent,
     stop: Option<oneshot::Sender<()>>,
-    thread: Option<std::thread::JoinHandle<()>>,
+    thread: Option<std::thread::JoinHandle<usize>>,
 }
 
 impl Served {
@@ -77,8 +77,8 @@ impl Served {
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
                 let shutdown = async { drop(stopped.await) };
                 let tls = mds_tls::Tls::default();
-                server::serve(listener.into(), router, CONNECTIONS_MAX, tls, shutdown).await;
-            });
+                server::serve(listener.into(), router, CONNECTIONS_MAX, tls, shutdown).await
+            })
         });
         let agent = ureq::Agent::config_builder()
             .http_status_as_error(false)
@@ -91,6 +91,12 @@ impl Served {
             stop: Some(stop),
             thread: Some(thread),
         }
+    }
+
+    /// Stops it in order. Returns how many connections it had to cut off.
+    fn shut_down(mut self) -> usize {
+        drop(self.stop.take());
+        self.thread.take().unwrap().join().unwrap()
     }
 
     fn call(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {

@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
 
+const PROFILES_MAX: usize = 30;
+
 #[inline(never)]
 fn spins_for_the_profile(stop: &AtomicBool) -> u64 {
     let mut turns = 0u64;
@@ -45,19 +47,24 @@ fn a_profile_names_what_the_process_does_and_there_is_one_at_a_time() {
         let builder = &mut tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().unwrap();
         // The first has begun when the second is asked for: they are polled in this order.
-        let (stacks, refused) = runtime.block_on(async {
-            let first = crate::profile::sampling::take(Duration::from_secs(1));
-            let served = &served;
-            let second = async { served.get("/debug/pprof/profile?seconds=1") };
-            tokio::join!(biased; first, second)
-        });
-        assert_eq!(refused.status, 409, "{}", refused.text());
-        let stacks = crate::profile::sampling::collapsed(&stacks.unwrap());
-        assert!(stacks.contains("spins_for_the_profile"), "{stacks}");
-        let picture = served.get("/debug/pprof/profile?seconds=1");
+        let take_two = || {
+            let (stacks, refused) = runtime.block_on(async {
+                let first = crate::profile::sampling::take(Duration::from_secs(1));
+                let served = &served;
+                let second = async { served.get("/debug/pprof/profile?seconds=1") };
+                tokio::join!(biased; first, second)
+            });
+            assert_eq!(refused.status, 409, "{}", refused.text());
+            crate::profile::sampling::collapsed(&stacks.unwrap())
+        };
+        // A busy machine may not run the spinning thread in one of these seconds.
+        let has_stack = (0..PROFILES_MAX).any(|_| take_two().contains("spins_for_the_profile"));
+        let mut pictures = (0..PROFILES_MAX).map(|_| served.get("/debug/pprof/profile?seconds=1"));
+        let picture = pictures.find(|it| it.text().contains("spins_for_the_profile"));
         stop.store(true, Ordering::Relaxed);
+        assert!(has_stack, "no profile has the spinning thread");
+        let picture = picture.expect("no picture has the spinning thread");
         assert_eq!(picture.status, 200, "{}", picture.text());
         assert!(picture.text().starts_with("<svg "));
-        assert!(picture.text().contains("spins_for_the_profile"));
     });
 }

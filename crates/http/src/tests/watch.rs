@@ -16,12 +16,6 @@ fn an_orderly_stop_ends_streams_at_once() {
         .unwrap();
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     assert!(lines.any(|line| line == "event: whole"));
-    let stopped = Instant::now();
-    drop(served);
-    assert!(
-        stopped.elapsed() < crate::limits::DRAIN_TIMEOUT / 2,
-        "{:?}",
-        stopped.elapsed()
-    );
+    assert_eq!(served.shut_down(), 0, "the stream held it up");
     assert!(lines.all(|line| !line.contains("event: whole")), "it ends");
 }

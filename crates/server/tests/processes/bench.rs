@@ -56,7 +56,7 @@ fn a_cluster_is_loaded_measured_and_verified() {
     let lab = Lab::start("bench");
     let all = target(&lab, &[1, 2, 3]);
     let plot = lab.dir().join("plot.svg");
-    let small = ["--keys", "2000", "--warmup", "0.2", "--seconds", "1"];
+    let small = ["--keys", "2000", "--warmup", "0.2", "-n", "200"];
     let closed = [&small[..], &["--load", "--workload", "a", "--verify"]].concat();
     let closed = bench(
         &all,
@@ -141,7 +141,13 @@ fn a_cluster_is_loaded_measured_and_verified() {
     assert_eq!(http["plan"]["read_quorum"], 2);
     assert_eq!(http["plan"]["write_quorum"], "local");
     assert_eq!(http["plan"]["protocol"], "http");
-    for report in [&closed, &counted, &open, &http] {
+    // A busy machine may complete nothing in this time, but the run ends.
+    let timed = bench(
+        &one,
+        &["--keys", "2000", "--warmup", "0", "--seconds", "0.5"],
+    );
+    assert_eq!(timed["interrupted"], false);
+    for report in [&closed, &counted, &open, &http, &timed] {
         assert_is_described(report);
     }
     lab.stop();
@@ -313,8 +319,8 @@ fn a_redis_server_is_measured_too() {
         "--verify",
         "--warmup",
         "0",
-        "--seconds",
-        "0.5",
+        "-n",
+        "1000",
     ];
     let output = begin("127.0.0.1:28990", &arguments)
         .wait_with_output()

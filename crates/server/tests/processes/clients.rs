@@ -38,9 +38,8 @@ fn serve_and_refuse(io_threads: &str) {
     let settings = [
         ("MYDATASTORE_IO_THREADS", io_threads),
         ("MYDATASTORE_RESP_CONNECTIONS_MAX", clients_max.as_str()),
-        ("MYDATASTORE_RESP_IDLE_TIMEOUT_MS", "3000"),
     ];
-    let lab = Lab::start_set("clients", &[], &settings);
+    let mut lab = Lab::start_set("clients", &[], &settings);
     let port = lab.resp_port(1);
     let mut client = Client::connect(port).unwrap();
     let value = "v".repeat(VALUE_BYTES);
@@ -94,20 +93,24 @@ fn serve_and_refuse(io_threads: &str) {
     };
     assert_eq!(refusal, "max number of clients reached\r\n");
 
-    // They say nothing more, and are let go.
+    // The others have all their replies.
+    let expected = format!("\r\n{}", "+PONG\r\n".repeat(9));
     for mut stream in idle {
+        let mut rest = vec![0; expected.len()];
+        stream.read_exact(&mut rest).unwrap();
+        assert_eq!(rest, expected.as_bytes());
+    }
+
+    // Those that say nothing more are let go. Earlier, this setting could have ended a
+    // connection that a busy machine had held up.
+    lab.restart_with("MYDATASTORE_RESP_IDLE_TIMEOUT_MS", "3000");
+    lab.wait_until("the port is open", || Client::connect(port).is_ok());
+    let silent: Vec<TcpStream> = (1..CLIENTS_MAX).map(|_| connect(port)).collect();
+    for mut stream in silent {
         let mut rest = Vec::new();
         stream.read_to_end(&mut rest).unwrap();
-        assert_eq!(
-            rest,
-            b"\r\n"
-                .iter()
-                .chain(&b"+PONG\r\n".repeat(9))
-                .copied()
-                .collect::<Vec<u8>>()
-        );
+        assert_eq!(rest, b"");
     }
-    let mut client = Client::connect(port).unwrap();
-    client.call(&["PING"]).unwrap();
+    assert_eq!(lab.connect(1).call(&["PING"]).unwrap(), "+PONG");
     lab.stop();
 }

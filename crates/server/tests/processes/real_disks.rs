@@ -8,6 +8,7 @@ use mds_types::random::SplitMix64;
 
 use crate::cluster::lab::Lab;
 use crate::cluster::load::{Load, check_all};
+use crate::cluster::timing::judge_time;
 
 /// Bytes of a log segment: when a table of as many is full, it is handed to the engine.
 const SEGMENT_BYTES: u64 = 48 * 1024 * 1024;
@@ -206,20 +207,17 @@ fn a_slow_disk_slows_nobody_else_and_catches_up() {
     );
     assert!(delayed > 0, "no sync was slow: {:?}", disk.counts());
     assert!(needed_all >= SLOW_SYNC, "{needed_all:?}");
-    // Two acknowledge without it: far below the slow sync, and not far above what it was.
-    assert!(middle(&slow) < SLOW_SYNC / 2, "{:?}", middle(&slow));
-    assert!(
-        middle(&slow) < middle(&sound) * 20,
-        "{:?}, {:?}",
-        middle(&slow),
-        middle(&sound)
-    );
-    let waited = slow.iter().filter(|&&time| time >= SLOW_SYNC).count();
-    assert!(
-        waited * 10 <= slow.len(),
-        "{waited} of {} writes waited",
-        slow.len()
-    );
+    // Two acknowledge without it. A write that takes less than its sync proves that, and a slower
+    // one proves nothing on a busy machine.
+    let count_faster = |times: &[Duration]| times.partition_point(|&time| time < SLOW_SYNC);
+    let mut faster = count_faster(&slow);
+    lab.wait_until("150 writes were faster than the slow disk", || {
+        faster += count_faster(&timed_writes(&lab, "more", 10));
+        faster >= 150
+    });
+    let middle_max = (SLOW_SYNC / 2).min(middle(&sound) * 20);
+    judge_time("half of the writes", middle(&slow), middle_max);
+    judge_time("nine writes in ten", slow[slow.len() * 9 / 10], SLOW_SYNC);
     for (node, before) in (1..=3).zip(memory_before) {
         let now = resident_bytes(&lab, node);
         println!("node {node}: {} MiB, then {} MiB", before >> 20, now >> 20);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::lab::{Lab, PATIENCE, mydatastore};
 use crate::cluster::load::{Load, check_all};
+use crate::cluster::timing::judge_time;
 
 /// How long a test that breaks things goes on.
 fn chaos_time() -> Duration {
@@ -70,10 +71,7 @@ fn with_two_of_three_dead_requests_fail_fast_with_numbers_and_work_again_after_a
     lab.act("start-node", 2);
     let began = Instant::now();
     while client.call(&["GET", "k"]).unwrap() != "v" {
-        assert!(
-            began.elapsed() < Duration::from_secs(30),
-            "two of three do not work again"
-        );
+        assert!(began.elapsed() < PATIENCE, "two of three do not work again");
         std::thread::sleep(Duration::from_millis(10));
     }
     println!("works again {:?} after the restart", began.elapsed());
@@ -138,7 +136,7 @@ fn a_wiped_node_is_a_new_one_that_waits_and_answers_nothing_from_emptiness() {
                 read.starts_with("-QUORUM") || read.starts_with("-LOADING"),
                 "{read}"
             );
-            assert!(began.elapsed() < Duration::from_secs(30), "{read}");
+            assert!(began.elapsed() < PATIENCE, "{read}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -221,9 +219,8 @@ fn a_full_cycle_of_stop_and_start_keeps_everything_and_sigterm_ends_a_node_in_ti
     }
     let began = Instant::now();
     lab.act("stop-node", 2);
-    let took = began.elapsed();
-    println!("a node stopped in {took:?}");
-    assert!(took < Duration::from_secs(10), "draining is bounded");
+    judge_time("a node stops", began.elapsed(), Duration::from_secs(10));
+    // A node that has to give up on its threads does not log this.
     assert!(lab.log(2).contains("stopped"), "{}", lab.log(2));
     lab.act("start-node", 2);
     lab.wait_ready(2);

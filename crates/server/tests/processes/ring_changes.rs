@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use mds_testkit::client::Client;
@@ -17,8 +17,8 @@ fn write_pause() -> Duration {
     Duration::from_millis(sweep::short_or_full(30, 2))
 }
 
-/// How long the load runs before the ring changes.
-const STEADY: Duration = Duration::from_secs(5);
+/// The acknowledged writes of each writer while the ring is at rest.
+const STEADY_WRITES: u64 = 150;
 
 /// What a writer has seen.
 #[derive(Default)]
@@ -35,6 +35,7 @@ struct Seen {
 /// N, so each read has to find it, whatever the ring is just then.
 struct Writer {
     stop: Arc<AtomicBool>,
+    acked_count: Arc<AtomicU64>,
     thread: std::thread::JoinHandle<Seen>,
 }
 
@@ -42,6 +43,8 @@ impl Writer {
     fn start(lab: &Lab, node: usize) -> Writer {
         let stop = Arc::new(AtomicBool::new(false));
         let (port, stopped) = (lab.resp_port(node), Arc::clone(&stop));
+        let acked_count = Arc::new(AtomicU64::new(0));
+        let count = Arc::clone(&acked_count);
         let thread = std::thread::spawn(move || {
             let mut client = Client::connect(port).unwrap();
             let mut seen = Seen::default();
@@ -53,7 +56,10 @@ impl Writer {
                 let (key, value) = (key_of(number), format!("value {number}"));
                 let began = Instant::now();
                 match client.call(&["SET", &key, &value]).unwrap().as_str() {
-                    "+OK" => drop(seen.acked.insert(key, value)),
+                    "+OK" => {
+                        seen.acked.insert(key, value);
+                        count.fetch_add(1, Ordering::Relaxed);
+                    }
                     other => {
                         let took_ms = began.elapsed().as_millis();
                         let at = std::time::SystemTime::now();
@@ -72,13 +78,33 @@ impl Writer {
             }
             seen
         });
-        Writer { stop, thread }
+        Writer {
+            stop,
+            acked_count,
+            thread,
+        }
     }
 
     fn finish(self) -> Seen {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap()
     }
+}
+
+/// Waits until each writer has had [`STEADY_WRITES`] more.
+fn run_steadily(lab: &Lab, writers: &[Writer; 2]) {
+    let counts = || {
+        writers
+            .each_ref()
+            .map(|it| it.acked_count.load(Ordering::Relaxed))
+    };
+    let goals = counts().map(|count| count + STEADY_WRITES);
+    lab.wait_until("the writers go on", || {
+        counts()
+            .iter()
+            .zip(&goals)
+            .all(|(count, goal)| count >= goal)
+    });
 }
 
 /// So many of a hundred are shorter.
@@ -115,7 +141,6 @@ fn finish(writers: impl IntoIterator<Item = Writer>, parts: &Parts) -> BTreeMap<
             percentile_ms(took, 100),
         );
     }
-    assert!(acked.len() > 100);
     acked
 }
 
@@ -142,7 +167,7 @@ fn three_nodes_become_five_and_three_again_under_load_and_no_request_fails() {
     let writers = [Writer::start(&lab, 1), Writer::start(&lab, 3)];
     // Some of an ordinary life, to compare with.
     let mut parts = vec![("before the changes", Instant::now())];
-    std::thread::sleep(STEADY);
+    run_steadily(&lab, &writers);
     parts.push(("while three become five", Instant::now()));
 
     let said = act(&lab, &["add-node"]);
@@ -158,7 +183,7 @@ fn three_nodes_become_five_and_three_again_under_load_and_no_request_fails() {
     let said = act(&lab, &["add-node"]);
     assert!(said.contains("node 5 has joined"), "{said}");
     parts.push(("of five, at rest", Instant::now()));
-    std::thread::sleep(STEADY);
+    run_steadily(&lab, &writers);
 
     parts.push(("while five become three", Instant::now()));
     for gone in ["2", "4"] {
@@ -192,7 +217,7 @@ fn a_killed_and_wiped_node_is_replaced_under_load_and_no_other_request_fails() {
     // The third node coordinates nothing: what it would take along is not looked at.
     let writers = [Writer::start(&lab, 1), Writer::start(&lab, 2)];
     let mut parts = vec![("before the change", Instant::now())];
-    std::thread::sleep(STEADY);
+    run_steadily(&lab, &writers);
     parts.push(("while one is replaced", Instant::now()));
     let dead = lab.status(3)["node"]["id"].as_str().unwrap().to_owned();
     lab.act("wipe-node", 3);

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::cluster::lab::{Lab, mydatastore};
+use crate::cluster::timing::judge_time;
 
 /// All nodes know a change of a user after this long.
 const KNOWN_WITHIN: Duration = Duration::from_secs(1);
@@ -41,7 +42,7 @@ fn users_are_the_same_at_all_nodes_and_stay() {
                 .starts_with("-NOPERM User shop")
         );
     }
-    assert!(known.elapsed() < 3 * KNOWN_WITHIN, "{:?}", known.elapsed());
+    judge_time("three nodes know a user", known.elapsed(), 3 * KNOWN_WITHIN);
     // A node that comes back still knows them, and what has changed meanwhile.
     lab.act("kill-node", 3);
     assert_eq!(

@@ -112,13 +112,16 @@ fn one_of_many_gets_a_lock_and_it_expires() {
         .map(|node| {
             let me = format!("client {node}");
             lab.connect(node)
-                .call(&["SET", "lock", &me, "NX", "PX", "1500"])
+                .call(&["SET", "lock", &me, "NX", "PX", "3600000"])
                 .unwrap()
         })
         .collect();
     assert_eq!(holders, ["+OK", "(nil)", "(nil)"]);
     let mut client = lab.connect(2);
     assert_eq!(client.call(&["DELIFEQ", "lock", "client 2"]).unwrap(), ":0");
+    // With XX, this changes only an expiry time that `SET` has stored.
+    let shortened = client.call(&["PEXPIRE", "lock", "100", "XX"]).unwrap();
+    assert_eq!(shortened, ":1");
     lab.wait_until("the lock is free", || {
         client.call(&["SET", "lock", "client 2", "NX"]).unwrap() == "+OK"
     });

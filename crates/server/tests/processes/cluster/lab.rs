@@ -32,6 +32,10 @@ const PORTS: u16 = 10;
 /// Nothing that a healthy machine does takes this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
+/// On a busy machine, a request can take longer than the default allows. The command line waits
+/// 15 s for an answer.
+const REQUEST_TIMEOUT_MS: &str = "10000";
+
 /// A running lab. Dropping it ends its processes.
 pub(crate) struct Lab {
     child: Child,
@@ -93,6 +97,7 @@ pub(crate) fn program() -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("MYDATASTORE_")) {
         command.env_remove(name);
     }
+    command.env("MYDATASTORE_REQUEST_TIMEOUT_MS", REQUEST_TIMEOUT_MS);
     // A short run has this machine's default, because I/O threads cost CPU time. A full run has
     // them on any machine.
     if mds_types::sweep::is_full() {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use mds_testkit::client::Client;
 use mds_types::sweep;
 
-use super::lab::Lab;
+use super::lab::{Lab, PATIENCE};
 
 /// A writer rests so long between two writes, which leaves processor time for what a test is about.
 /// With full sweeps there is always a write on its way.
@@ -150,7 +150,7 @@ impl Load {
         let began = Instant::now();
         while self.acked_count() < goal {
             assert!(
-                began.elapsed() < Duration::from_secs(60),
+                began.elapsed() < 5 * PATIENCE,
                 "no progress: {:?}",
                 self.failures()
             );

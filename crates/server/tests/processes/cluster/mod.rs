@@ -2,3 +2,4 @@
 
 pub(crate) mod lab;
 pub(crate) mod load;
+pub(crate) mod timing;
