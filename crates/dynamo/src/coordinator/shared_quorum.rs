@@ -13,7 +13,7 @@
 
 use bytes::Bytes;
 use mds_protocol::sequence::is_flushed;
-use mds_types::{Hlc, NodeId, Record, RingStage};
+use mds_types::{Hlc, NodeId, Record, RingStage, planted};
 
 use super::read::has_expiry;
 use super::{OpKind, Pending};
@@ -90,6 +90,7 @@ impl Core {
             && self.rings.rings().lost.is_none()
             && nodes.all(|node| self.is_usable(node) && self.is_prompt(node))
             && !self.traces.are_wanted(now)
+ && !planted!(ReadQuorumShort)
     }
 
     /// Takes the answer of this node's replica. Returns it unless a shared read can use it.

@@ -39,8 +39,14 @@ fn run(trio: &mut Trio, node: u64, database: Option<u8>, words: &str) -> Reply {
 fn push(trio: &mut Trio, node: u64, database: Option<u8>, name: &str) {
     let elements = " an-element-of-some-length".repeat(40);
     run(trio, node, database, &format!("RPUSH {name}{elements}"));
-    // The replicas of a database merge its last batch.
-    trio.pass_ms(10);
+    await_last_batch(trio, database);
+}
+
+/// The replicas of a database merge a batch a moment after its reply.
+fn await_last_batch(trio: &mut Trio, database: Option<u8>) {
+    if database.is_some() {
+        trio.pass_ms(10);
+    }
 }
 
 fn set(trio: &mut Trio, node: u64, key: Bytes, lifetime_ms: u64) {
@@ -437,6 +443,7 @@ fn many_trees_are_checked_after_a_restart_only_if_one_is_orphaned() {
         let alive = pages(&mut trio);
         push(&mut trio, 1, database, "{t}orphan");
         run(&mut trio, 1, database, "DEL {t}orphan");
+        await_last_batch(&mut trio, database);
         for has_orphan in [true, false] {
             restart_all(&mut trio);
             trio.pass_ms(2 * PROMPT_MS);

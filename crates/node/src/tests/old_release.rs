@@ -1,5 +1,6 @@
 //! Writes a database as the releases before 0.3.0 did, which had no sequencer.
 
+use mds_storage::store::Purpose;
 use mds_types::{Body, Record};
 
 use super::*;
@@ -28,7 +29,9 @@ impl Trio {
         };
         for node in nodes {
             let store = self.node(*node).io.store();
-            store.merge(std::slice::from_ref(&record)).unwrap();
+            store
+                .merge_for(&[(Purpose::Write, record.clone())])
+                .unwrap();
         }
     }
 
@@ -40,7 +43,7 @@ impl Trio {
         let now = self.time();
         let tag = Tag {
             front: FRONT_HTTP,
-            id: 1 << 40,
+            id: now.mono_ns,
         };
         let Node { core, layers } = &mut self.node(node).core;
         let deadline_ns = now.mono_ns + core.config.timeout_ns(None);

@@ -71,7 +71,12 @@ fn a_read_that_waits_in_a_pipeline_is_tracked_from_its_start() {
     let mut client = Client::new();
     client.text("hello 3\r\nclient tracking on");
     client.text("set k 1\r\nget k");
-    assert_eq!(client.after_change(&["k"]), KEY_K);
+    client.core.changes.push(KeyChange {
+        key: "k".into(),
+        writer: None,
+    });
+    client.report_changes();
+    assert_eq!(client.pushed(), KEY_K);
 }
 
 #[test]

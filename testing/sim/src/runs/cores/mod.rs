@@ -205,7 +205,10 @@ impl World {
                 ..view.clone()
             });
             let mut core = mds_node::Node::new(
-                CoreConfig::default(),
+                CoreConfig {
+                    has_paxos: false,
+                    ..CoreConfig::default()
+                },
                 Default::default(),
                 view.clone(),
                 Hlc(0),

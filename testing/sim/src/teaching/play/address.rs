@@ -61,7 +61,7 @@ pub struct Play {
     pub nodes: usize,
     /// N, R and W.
     pub quorums: Quorums,
-    /// Whether the nodes know votes. Those of the first release do not.
+    /// Whether the nodes use Paxos on the Cluster port.
     pub votes: bool,
     /// The database of the single-Redis port that its keys are in. None: the Cluster port.
     pub database: Option<u8>,

@@ -84,7 +84,8 @@ fn a_write_that_loses_to_an_earlier_one_is_missed() {
 
 #[test]
 fn traffic_follows_the_replicas_of_the_keys() {
-    let base = "ops=200&every=1&reads=0&link=1&disk=1&via=non-replica&keys=1000";
+    // A whole second, because the nodes probe their links once in each.
+    let base = "ops=1000&every=1&reads=0&link=1&disk=1&via=non-replica&keys=1000";
     let even = measured(&format!("{base}&partitions=64&value=1000"));
     // A write goes to three replicas, and each acknowledges it.
     assert!((6.0..6.5).contains(&even["messages"]), "{even:?}");
