@@ -11,7 +11,7 @@ use mds_transfer::follower::Status;
 use crate::format::{Catalog, Repository, time};
 use crate::{Location, Unwatched};
 
-/// An idle follower reports instants for which it stores no delta, for two minutes and its interval.
+/// An idle follower reports instants without storing a delta, for two minutes and its interval.
 const UNSTORED_MS_MAX: u64 = 3 * 60 * 1_000;
 
 /// How each objection begins. The cluster keeps it as the backup's error.

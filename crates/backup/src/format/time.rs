@@ -1,4 +1,4 @@
-//! Instants as people type and read them. jiff reads each part, and this file says which forms count.
+//! Instants as people type and read them. jiff reads each part; this file lists the forms.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime::BrokenDownTime;

@@ -37,7 +37,8 @@ fn hold(config: &NodeConfig, level: FeatureLevel) -> Option<String> {
     (level == max && level < known).then(|| {
         format!(
             "the feature level is held at {level} by feature_level_max = {max}; this version \
-             supports {known}. To let it rise, remove the setting from all nodes and restart them one at a time"
+             supports {known}. To let it rise, remove the setting from all nodes and restart \
+             them one at a time"
         )
     })
 }

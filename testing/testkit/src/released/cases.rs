@@ -26,7 +26,7 @@ pub enum State {
     Joining,
     /// The only node of a cluster of `init` had a password, and all its data in its log.
     SingleOfInit,
-    /// The same, with a node of `start`.
+    /// The only node of a cluster of `start` had a password, and all its data in its log.
     SingleOfStart,
     /// One node had data in LevelDB, and in its log.
     OnLevelDb,

@@ -3,7 +3,7 @@
 //! ```text
 //! locks/NUMBER-EXPIRY   the lock lasts until this time; each renewal adds such a file
 //! locks/NUMBER-0        it has ended, and its files could not be deleted
-//! locks/NUMBER          a lock of release 0.6.0, with its expiry as JSON; it has ended if it is empty
+//! locks/NUMBER          a lock of release 0.6.0: its expiry as JSON, or empty if it has ended
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};

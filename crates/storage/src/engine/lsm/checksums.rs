@@ -1,7 +1,7 @@
 //! Checks whole table and blob files, as the disk has them.
 //!
-//! A scan cannot do that. It takes blocks from the block cache and from the page cache, and reads no
-//! filter. So a small database could be damaged for months, and fail only after a restart.
+//! A scan cannot do that. It takes blocks from the block cache and from the page cache, and reads
+//! no filter. So a small database could be damaged for months, and fail only after a restart.
 //!
 //! **Invariants**
 //!
