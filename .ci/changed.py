@@ -89,7 +89,7 @@ TESTS_READ = {
     "mds-transfer": ("testing/testcluster/*",),
     "mds-http": (COURSE, "docs/reference/metrics.md"),
     "mds-sim": ("docs/learn/13-simulation.md", "crates/http/page/experiments.json"),
-    SERVER: (COURSE, "docs/reference/bench.md", "docs/reference/cli.md"),
+    SERVER: (COURSE, "docs/reference/bench.md", "docs/reference/cli.md", "deploy/image/Dockerfile"),
     "mds-operator": ("deploy/*", "docs/kubernetes.md", "crates/server/src/config/fields.rs"),
     "mds-exercise": ("docs/learn/exercises.md", PAGE),
     "mds-stages": ("docs/learn/build-your-own.md",),
