@@ -360,6 +360,10 @@ impl Collector {
             self.expiring.remove(at_ms, &key);
             taken.keys += 1;
             taken.bytes += bytes;
+            // A round may give a value a new version. Without Paxos, the scrub drops the key.
+            if !cx.config.has_paxos && database_of(&key).is_none() {
+                continue;
+            }
             let partition = cx.partition_of(&key);
             let is_closed = is_loading(cx.view, &key) && !mds_types::planted!(SweepWhileLoading);
             if is_closed || !is_collector_of(cx, partition) {
