@@ -7,8 +7,10 @@
 //! 2. In a larger cluster they only add what is missing, so a joining or restarted node never
 //!    changes a password and never makes a database evict keys.
 //! 3. An option that is left out changes nothing: a password stays until it is replaced.
-//! 4. Despite 2 and 3, a user that was edited or deleted in this node's files since its last start
-//!    is changed or deleted, and `rename-command` applies to all users.
+//! 4. Despite 2, an option that was [edited](super::declared) since this node's last start applies.
+//!    Only an empty password does not, because a variable that is not set gives one.
+//! 5. Despite 3, a user that was deleted in this node's files is deleted, and `rename-command`
+//!    applies to all users.
 
 mod limits;
 
@@ -21,9 +23,10 @@ use mds_cluster::ClusterView;
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
 
-use super::declared::Declared;
+pub(super) use self::limits::Limits;
+use super::declared::{Declared, DeclaredOptions};
 
-/// How often, and how far apart, a member tries to change a user. Its peers may start later.
+/// How often, and how far apart, a member tries to make a change. Its peers may start later.
 const ATTEMPTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 
@@ -44,17 +47,36 @@ pub(super) struct ClusterSetup {
     pub(super) is_volatile: bool,
 }
 
+/// What has changed in the options since the node's last start.
+#[derive(Default)]
+struct Edits {
+    users: Vec<String>,
+    has_new_password: bool,
+}
+
 impl ClusterSetup {
+    fn limits(&self) -> Option<Limits> {
+        self.database_bytes_max.map(|bytes_max| Limits {
+            bytes_max,
+            is_volatile: self.is_volatile,
+        })
+    }
+
+    fn declared_options(&self, view: &ClusterView) -> DeclaredOptions {
+        let password = self.password.as_deref().filter(|it| !it.is_empty());
+        DeclaredOptions::of(password, self.limits(), &view.me.to_string())
+    }
+
     /// The users to change, each with its rules.
     fn user_changes(
         &self,
         view: &ClusterView,
-        edited: &[String],
+        edits: &Edits,
         is_alone: bool,
     ) -> BTreeMap<String, Vec<String>> {
         let mut changes = self.users.clone();
         changes.retain(|name, _| {
-            is_alone || edited.contains(name) || !view.access.users.contains_key(name)
+            is_alone || edits.users.contains(name) || !view.access.users.contains_key(name)
         });
         for rules in changes.values_mut() {
             rules.insert(0, "reset".to_owned());
@@ -63,7 +85,8 @@ impl ClusterSetup {
             Some("") if users_of(view).is_open() || self.users.contains_key(DEFAULT) => None,
             Some("") => is_alone.then(|| "nopass".to_owned()),
             Some(password) => {
-                let is_edited = edited.iter().any(|name| name == DEFAULT);
+                let is_edited =
+                    edits.has_new_password || edits.users.iter().any(|name| name == DEFAULT);
                 (is_alone || is_edited || users_of(view).is_open()).then(|| format!(">{password}"))
             }
             None => None,
@@ -89,7 +112,14 @@ impl ClusterSetup {
         is_founder: bool,
     ) -> Result<Vec<&'static str>, String> {
         let mut ignored = self.apply_users(handle, dir, is_founder).await?;
-        ignored.extend(limits::apply(self, handle, is_founder).await?);
+        let last = DeclaredOptions::load(dir)?;
+        let last_limits = last.as_ref().map(|last| last.limits);
+        ignored.extend(limits::apply(self.limits(), last_limits, handle, is_founder).await?);
+        let options = self.declared_options(&handle.view());
+        // A node has to start on a full disk.
+        if let Err(error) = options.store(last.unwrap_or_default(), dir) {
+            tracing::warn!(error, "cannot record the options of this start");
+        }
         Ok(ignored)
     }
 
@@ -104,22 +134,29 @@ impl ClusterSetup {
         let declared = self
             .has_file
             .then(|| Declared::of(&self.users, &view.me.to_string()));
-        let edited = declared
-            .as_ref()
-            .map_or(Ok(Vec::new()), |it| it.edited(dir))?;
+        let is_other_password = |last: DeclaredOptions| {
+            last.password_hash != self.declared_options(&view).password_hash
+        };
+        let edits = Edits {
+            users: declared
+                .as_ref()
+                .map_or(Ok(Vec::new()), |it| it.edited(dir))?,
+            has_new_password: DeclaredOptions::load(dir)?.is_some_and(is_other_password),
+        };
         let (is_alone, mut ignored) = (is_founder || view.members.len() == 1, Vec::new());
-        let changes = self.user_changes(&view, &edited, is_alone);
+        let changes = self.user_changes(&view, &edits, is_alone);
         for (name, rules) in &changes {
             let errand = Errand::SetUser {
                 name: name.clone().into(),
                 words: rules.iter().cloned().map(Into::into).collect(),
             };
-            change_user(handle, name, errand).await?;
+            change(handle, &format!("set up the user {name}"), errand).await?;
         }
         let is_deleted = |name: &&String| *name != DEFAULT && !self.users.contains_key(*name);
-        for name in edited.iter().filter(is_deleted) {
+        for name in edits.users.iter().filter(is_deleted) {
             let names = vec![name.clone().into()];
-            change_user(handle, name, Errand::DeleteUsers { names }).await?;
+            let what = format!("delete the user {name}");
+            change(handle, &what, Errand::DeleteUsers { names }).await?;
             tracing::info!(target: "mds_audit", name, "user deleted: no file declares it any more");
         }
         // A node has to start on a full disk.
@@ -142,10 +179,10 @@ impl ClusterSetup {
     }
 }
 
-async fn change_user(handle: &NodeHandle, name: &str, errand: Errand) -> Result<(), String> {
+async fn change(handle: &NodeHandle, what: &str, errand: Errand) -> Result<(), String> {
     let mut attempts = 1;
     while let Err(error) = handle.run_errand(errand.clone()).await {
-        let why = format!("cannot set up the user {name}: {error}");
+        let why = format!("cannot {what}: {error}");
         if attempts == ATTEMPTS_MAX || handle.view().members.len() == 1 {
             return Err(why);
         }
@@ -184,14 +221,14 @@ mod tests {
         }
         Some(
             setup
-                .user_changes(&view, &[], members == 1)
+                .user_changes(&view, &Edits::default(), members == 1)
                 .get(DEFAULT)?
                 .join(" "),
         )
     }
 
     #[test]
-    fn only_a_node_without_peers_replaces_the_password() {
+    fn without_an_edit_only_a_node_without_peers_replaces_the_password() {
         let with = |password: Option<&str>| ClusterSetup {
             password: password.map(str::to_owned),
             ..ClusterSetup::default()

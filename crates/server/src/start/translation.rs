@@ -372,7 +372,7 @@ impl<'a> Translator<'a> {
         } else if policy.starts_with("volatile") {
             self.result.setup.database_bytes_max = Some(Some(bytes));
             let bound = mds_units::size_text(bytes);
-            format!("In a new cluster, each database evicts keys with a TTL above {bound}")
+            format!("Each database evicts keys with a TTL above {bound}")
         } else {
             "Data is stored on disk and can be larger".to_owned()
         };

@@ -399,6 +399,40 @@ fn a_node_takes_the_place_of_a_hardened_redis() {
 }
 
 #[test]
+fn an_edited_password_and_policy_reach_a_cluster_and_an_older_file_reverts_nothing() {
+    const FIRST: u16 = 73;
+    const SECOND: u16 = 74;
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let token = format!("{}/token", PORT + FIRST);
+    let join = ["--join", &address(FIRST, 9101), "--token-file", &token];
+    let started = |number, password: &str, policy: &str| {
+        let conf = format!("requirepass \"{password}\"\nmaxmemory 1mb\nmaxmemory-policy {policy}");
+        fs::write(root.join("redis.conf"), conf).unwrap();
+        let join = if number == SECOND { &join[..] } else { &[] };
+        let node = Node::start(root, number, &[&["redis.conf"], join].concat());
+        node.says("REDIS_URL=");
+        node
+    };
+    let first = started(FIRST, "leaked", "allkeys-lru");
+    let second = started(SECOND, "leaked", "allkeys-lru");
+    first.says("until a third node joins");
+    drop(first);
+    let _first = started(FIRST, PASSWORD, "noeviction");
+    drop(second);
+    let _second = started(SECOND, "leaked", "allkeys-lru");
+    let mut client = logged_in(FIRST);
+    assert!(
+        client
+            .call(&["AUTH", "leaked"])
+            .unwrap()
+            .starts_with("-WRONGPASS")
+    );
+    let policy = client.call(&["CONFIG", "GET", "maxmemory-policy"]).unwrap();
+    assert_eq!(policy, "maxmemory-policy noeviction");
+}
+
+#[test]
 fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();
@@ -429,7 +463,7 @@ fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing()
 }
 
 #[test]
-fn volatile_lru_applies_to_a_new_cluster_survives_a_restore_and_is_not_begun_by_a_restart() {
+fn volatile_lru_applies_to_a_new_cluster_survives_a_restore_and_is_not_begun_by_an_upgrade() {
     const NEW: u16 = 60;
     const OLD: u16 = 61;
     let root = tempfile::tempdir().unwrap();
@@ -456,6 +490,12 @@ fn volatile_lru_applies_to_a_new_cluster_survives_a_restore_and_is_not_begun_by_
     assert_eq!(ask(NEW, &["backup", "create", location]).0, 0);
 
     drop(fresh(root.path(), OLD));
+    // Earlier releases have left no such record.
+    fs::remove_file(
+        root.path()
+            .join(format!("{}/declared-options.json", PORT + OLD)),
+    )
+    .unwrap();
     let old = Node::start(root.path(), OLD, &options);
     old.says("--policy volatile-lru");
     assert_eq!(reply(OLD, "CONFIG GET maxmemory"), "maxmemory 0");
