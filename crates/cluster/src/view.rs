@@ -211,13 +211,19 @@ impl ClusterView {
         Some((*self.bounds.get(&database)?, policy))
     }
 
+    /// Whether this node cannot serve until somebody releases the feature level.
+    pub fn is_held_below_floor(&self) -> bool {
+        self.standing == MemberState::AwaitingUpgrade && self.access.holds_level()
+    }
+
     /// Why this node is [`MemberState::AwaitingUpgrade`], and what to do.
     pub fn upgrade_obstacle(&self) -> String {
         let remedy = if self.access.holds_level() {
             "The level is held: run `mydatastore level release`, which ends the chance to roll back"
         } else {
             "The level rises when all members are up, run 0.6.0 or later, and have no lower \
-             feature_level_max. To upgrade under load, run 0.6.0 on all nodes first"
+             feature_level_max. Replace or remove a member that cannot return. To upgrade under \
+             load, run 0.6.0 on all nodes first"
         };
         format!(
             "the cluster is at feature level {}, and this release serves only from level {} on. \

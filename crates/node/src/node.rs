@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_dynamo::Core;
 use mds_storage::store::{Acceptors, Ledger};
-use mds_types::{Hlc, NodeId};
+use mds_types::{FeatureLevel, Hlc, NodeId};
 
 use crate::api::{MachineTime, Now, Request, RequestError, Submit, Tag};
 use crate::keyspace::Keyspace;
@@ -241,7 +241,8 @@ impl Node {
         }
         layers.retry_unstamped(core, now);
         core.tick_hints(now);
-        if core.is_store_open {
+        // This records in the WAL that Paxos is enabled, which release 0.1.0 cannot read.
+        if core.is_store_open && core.view.level >= FeatureLevel::FLOOR {
             layers.with_proposer(core, now, Proposer::tick);
         }
         let Keyspace { gc, delayed, .. } = &mut layers.keyspace;

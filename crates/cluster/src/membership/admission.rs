@@ -188,7 +188,9 @@ impl Admission {
         if view.cluster.is_none() {
             return self.without_cluster(now_ns, view);
         }
-        if !matches!(view.standing, MemberState::Waiting | MemberState::Active) {
+        let is_member = matches!(view.standing, MemberState::Waiting | MemberState::Active);
+        // `level release` needs open ports.
+        if !is_member && !view.is_held_below_floor() {
             return Step::Wait(Wait::Briefly);
         }
         if me.is_whole_ring && !self.wanted.hosts.is_empty() {
@@ -326,5 +328,33 @@ impl Admission {
         }
         let differing = hosts::differing_options(answers);
         (!differing.is_empty()).then_some(Wait::DifferingOptions(differing))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mds_raft::state::LEVEL_HOLD_USER;
+    use mds_types::{ClusterId, MemberInfo, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn below_the_floor_only_a_node_with_a_held_level_opens_its_ports() {
+        let wanted = Wanted {
+            hosts: Vec::new(),
+            founding: Founding::Never,
+        };
+        let is_serving = false;
+        let mut admission = Admission::new(wanted, Probation::Over, is_serving, 0);
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 2);
+        view.cluster = ClusterId(1);
+        view.standing = MemberState::AwaitingUpgrade;
+        let me = Introduction::default();
+        assert_eq!(admission.next(0, &view, &me), Step::Wait(Wait::Briefly));
+        let users = &mut Arc::make_mut(&mut view.access).users;
+        users.insert(LEVEL_HOLD_USER.to_owned(), "off".to_owned());
+        assert_eq!(admission.next(0, &view, &me), Step::Serve);
     }
 }

@@ -393,6 +393,7 @@ impl AntiEntropy {
     /// Begins a round, repairs and streams, if there is something to do. `has_drained`: all
     /// requests that were begun under older versions of the rings have ended.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>, has_drained: bool) {
+        self.acknowledge_below_floor(cx, has_drained);
         if !cx.is_at_work || self.ledger.is_none() {
             return;
         }

@@ -14,6 +14,7 @@
 
 use std::collections::BTreeSet;
 
+use mds_cluster::MemberState;
 use mds_cluster::state::StoreReport;
 use mds_storage::store::PartitionState;
 use mds_types::{Epoch, NodeId, PartitionId, RingStage, RingUse, TopologyVersion};
@@ -124,10 +125,25 @@ impl AntiEntropy {
             self.tasks.ordered_until_ns = cx.now.mono_ns + REPEAT_NS;
             cx.order(LedgerOrder::Close(closed));
         }
-        let version = rings.version();
-        if ledger.acked < version && has_drained && self.is_prepared(rings, me) {
+        self.acknowledge(cx, has_drained);
+    }
+
+    /// A node that does not serve yet still acknowledges a stable ring. Otherwise no change could
+    /// begin that replaces the dead member who keeps the feature level from rising.
+    pub(super) fn acknowledge_below_floor(&mut self, cx: &mut Context<'_>, has_drained: bool) {
+        if cx.view.standing == MemberState::AwaitingUpgrade
+            && cx.rings.stage() == RingStage::Stable
+            && cx.now.mono_ns >= self.tasks.ordered_until_ns
+        {
+            self.acknowledge(cx, has_drained);
+        }
+    }
+
+    fn acknowledge(&mut self, cx: &mut Context<'_>, has_drained: bool) {
+        let rings = cx.rings;
+        if self.owes_acknowledgement(rings) && has_drained && self.is_prepared(rings, cx.view.me) {
             self.tasks.ordered_until_ns = cx.now.mono_ns + REPEAT_NS;
-            cx.order(LedgerOrder::Acknowledge(version));
+            cx.order(LedgerOrder::Acknowledge(rings.version()));
         }
     }
 

@@ -1,7 +1,8 @@
-//! Writes a database as the releases before 0.3.0 did, which had no sequencer.
+//! The data of old releases: nodes below the floor, and databases from before the sequencer.
 
+use mds_cluster::MemberState;
 use mds_storage::store::Purpose;
-use mds_types::{Body, Record};
+use mds_types::{Body, FeatureLevel, Record, TopologyVersion};
 
 use super::*;
 use crate::api::FRONT_HTTP;
@@ -53,4 +54,17 @@ impl Trio {
         });
         submitted.unwrap();
     }
+}
+
+#[test]
+fn below_the_floor_a_node_acknowledges_the_ring_and_does_not_enable_paxos() {
+    let mut trio = Trio::of(3, |me| {
+        let mut view = ClusterView::clone(&view_of(me));
+        view.level = FeatureLevel::default();
+        view.standing = MemberState::AwaitingUpgrade;
+        Arc::new(view)
+    });
+    trio.pass_ms(5_000);
+    assert_eq!(trio.node(1).io.ledger().acked, TopologyVersion(1));
+    assert!(!trio.node(1).io.store().is_acceptor());
 }

@@ -23,6 +23,9 @@ pub(super) const CLUSTER_SETTINGS: FeatureLevel = FeatureLevel(13);
 /// The cluster records the progress of continuous backups.
 pub(super) const FOLLOWERS: FeatureLevel = FeatureLevel(13);
 
+/// Quorums can name regions.
+pub const REGIONS: FeatureLevel = FeatureLevel(13);
+
 /// A database can evict only its keys with a TTL.
 pub(super) const VOLATILE_EVICTION: FeatureLevel = FeatureLevel(14);
 

@@ -111,10 +111,10 @@ impl Launch {
         gate: &ClientGate,
     ) -> Result<(), String> {
         until(handle, |view| {
-            is_admitted(view) || is_held_below_floor(view)
+            is_admitted(view) || view.is_held_below_floor()
         })
         .await;
-        if is_held_below_floor(&handle.view()) {
+        if handle.view().is_held_below_floor() {
             let is_founder = false;
             self.setup
                 .apply_users(handle, &self.config.data_dir, is_founder)
@@ -173,10 +173,6 @@ impl Launch {
 
 fn is_admitted(view: &ClusterView) -> bool {
     matches!(view.standing, MemberState::Waiting | MemberState::Active)
-}
-
-fn is_held_below_floor(view: &ClusterView) -> bool {
-    view.standing == MemberState::AwaitingUpgrade && view.access.holds_level()
 }
 
 /// Waits for a view. If the node stops first, this never returns.

@@ -152,7 +152,7 @@ impl Leader {
             looks_after_ring: self.liveness.is_due(now_ns),
             joiners_settled: self.liveness.joiners_settled(now_ns),
             request: RequestId(local.rng.next_u128()),
-            known_to_all: levels.of_all(local.me, &state),
+            known_to_all: levels.of_all(local.me, local.start.boot, &state),
         };
         // An epoch that is due in every tick would starve all other tasks.
         let without_epoch = Situation {

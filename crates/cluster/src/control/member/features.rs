@@ -62,13 +62,14 @@ impl FeatureLevels {
         self.heard.insert(node, (nonce, level));
     }
 
-    /// The highest level that all members offer.
-    pub(crate) fn of_all(&self, me: NodeId, state: &ClusterState) -> FeatureLevel {
+    /// The highest level that all members offer. `my_boot` is the number of this start, which may
+    /// not be committed yet.
+    pub(crate) fn of_all(&self, me: NodeId, my_boot: u64, state: &ClusterState) -> FeatureLevel {
         if self.offered <= state.level || state.access.holds_level() {
             return state.level;
         }
         let floor = self.offered.min(FeatureLevel::FLOOR);
-        if state.level < floor && state.is_being_founded_by(me) {
+        if state.level < floor && my_boot <= 1 && state.is_being_founded_by(me) {
             return floor;
         }
         let is_below_floor = state.level < FeatureLevel::FLOOR;

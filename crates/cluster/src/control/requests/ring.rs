@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 use mds_raft::exec::lock;
 use mds_raft::state::{ClusterState, Command, Response, RingChange, levels};
-use mds_types::{FeatureLevel, NodeId, RequestId};
+use mds_types::{FeatureLevel, NodeId, Regions, RequestId};
 
 use crate::admin::{ADMIN_TIMEOUT_NS, ADMIN_WAITING_MAX, AdminError, AdminReply, RingRequest};
 use crate::control::local::LocalNode;
@@ -390,6 +390,10 @@ fn level_needed_by(request: &RingRequest) -> FeatureLevel {
         | RingRequest::Replace { .. }
         | RingRequest::Exclude { .. }
         | RingRequest::Abort => FeatureLevel::default(),
+        RingRequest::Change(change) if !change.remove_dead.is_empty() => match &change.quorums {
+            Some(quorums) if quorums.regions != Regions::NONE => levels::REGIONS,
+            _ => FeatureLevel::default(),
+        },
         RingRequest::SetUser { .. } => levels::USERS,
         _ => FeatureLevel::FLOOR,
     }

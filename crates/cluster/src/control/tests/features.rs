@@ -214,9 +214,9 @@ fn below_the_floor_an_excluded_member_does_not_hold_the_level_back() {
     assert_eq!(state.apply(&exclude), Response::Done);
     let mut levels = FeatureLevels::new(later(1));
     levels.heard(other, state.members[&other].boot_nonce, later(1));
-    assert_eq!(levels.of_all(me, &state), later(0));
+    assert_eq!(levels.of_all(me, 1, &state), later(0));
     state.level = FeatureLevel(FeatureLevel::FLOOR.0 - 1);
-    assert_eq!(levels.of_all(me, &state), later(1));
+    assert_eq!(levels.of_all(me, 1, &state), later(1));
 }
 
 #[test]
@@ -225,8 +225,9 @@ fn a_new_cluster_rises_to_the_floor_without_the_reports_of_its_founders() {
     state.level = FeatureLevel(0);
     let me = *state.members.keys().next().unwrap();
     let levels = FeatureLevels::new(later(1));
-    assert_eq!(levels.of_all(me, &state), FeatureLevel::FLOOR);
+    assert_eq!(levels.of_all(me, 1, &state), FeatureLevel::FLOOR);
     // A member that has been restarted may have run an older release.
+    assert_eq!(levels.of_all(me, 2, &state), FeatureLevel(0));
     state.members.get_mut(&me).unwrap().boot = 2;
-    assert_eq!(levels.of_all(me, &state), FeatureLevel(0));
+    assert_eq!(levels.of_all(me, 1, &state), FeatureLevel(0));
 }
