@@ -169,6 +169,16 @@ impl Listeners {
             _ => Ipv4Addr::UNSPECIFIED.into(),
         };
         let client_ip = bound.unwrap_or(LOOPBACK);
+        // A Redis with `port 0` in its file has no TCP port, so the image's defaults open none.
+        let is_closed = |(ports, by): &(Vec<u16>, Origin)| ports.is_empty() && *by == Origin::File;
+        let closed_by = self
+            .ports
+            .as_ref()
+            .filter(|it| is_closed(it))
+            .map(|(_, by)| *by);
+        let by = given.map(|(_, by)| by).or(closed_by);
+        // The image's health check reads no redis.conf, and asks on loopback.
+        let is_checked_on_loopback = effective.origin("http_listen") == Origin::DefaultVariable;
         let redis_port = config.single_listen.map_or(REDIS_PORT, |it| it.port());
         for (name, set, ip) in [
             ("resp", config.resp_listen, client_ip),
@@ -176,7 +186,7 @@ impl Listeners {
             ("peer", config.peer_listen, peer_ip),
         ] {
             let (listen, advertise) = (format!("{name}_listen"), format!("{name}_advertise"));
-            let (set_by, by) = (effective.origin(&listen), given.map(|(_, by)| by));
+            let set_by = effective.origin(&listen);
             let port = match set_by {
                 Origin::Default => (set.port() - REDIS_PORT).checked_add(redis_port),
                 _ => Some(set.port()),
@@ -198,7 +208,8 @@ impl Listeners {
         let http_ip = effective.config.http_listen.ip();
         let is_apart =
             Some(http_ip) == bound && !http_ip.is_loopback() && !http_ip.is_unspecified();
-        let mut bound_ips = binds.into_iter().flat_map(|(ips, _)| ips);
+        let bound_ips = binds.into_iter().flat_map(|(ips, _)| ips);
+        let mut bound_ips = bound_ips.chain(is_checked_on_loopback.then_some(LOOPBACK));
         effective.redis.http_loopback = bound_ips.find(|ip| is_apart && ip.is_loopback());
         Ok(())
     }
@@ -376,8 +387,7 @@ mod tests {
         assert!(advertised.ends_with(" db1:9101"), "{advertised}");
     }
 
-    #[test]
-    fn redis_conf_closes_what_the_image_opens() {
+    fn in_image(redis_conf: &str) -> Effective {
         let dockerfile = include_str!("../../../../deploy/image/Dockerfile");
         let env = |name: &str| {
             let mut words = dockerfile.split_whitespace();
@@ -385,25 +395,42 @@ mod tests {
             value.map(str::to_owned)
         };
         let mut effective = Effective::unchecked(&ConfigFlags::default(), &env).unwrap();
-        assert!(effective.config.http_listen.ip().is_unspecified());
-        assert_eq!(effective.config.protected_mode, ProtectedMode::Off);
-
-        let file = parse("bind 127.0.0.1\nprotected-mode yes", "redis.conf").unwrap();
+        let file = parse(redis_conf, "redis.conf").unwrap();
         let listeners = translate(&file, &mut effective).unwrap().listeners;
         listeners
             .place_single(&mut effective, &network().interfaces)
             .unwrap();
         listeners.place_others(&mut effective, &network()).unwrap();
-        let config = effective.config;
-        let single = config.single_listen.unwrap();
+        effective
+    }
+
+    #[test]
+    fn redis_conf_closes_what_the_image_opens() {
+        let open = in_image("").config;
+        assert!(open.http_listen.ip().is_unspecified());
+        assert_eq!(open.protected_mode, ProtectedMode::Off);
+
+        let local = in_image("bind 127.0.0.1\nprotected-mode yes").config;
+        let single = local.single_listen.unwrap();
         for address in [
             single,
-            config.resp_listen,
-            config.http_listen,
-            config.peer_listen,
+            local.resp_listen,
+            local.http_listen,
+            local.peer_listen,
         ] {
             assert_eq!(address.ip(), LOOPBACK, "{address}");
         }
-        assert_ne!(config.protected_mode, ProtectedMode::Off);
+        assert_ne!(local.protected_mode, ProtectedMode::Off);
+
+        let socket = in_image("port 0\nunixsocket /run/redis.sock").config;
+        assert_eq!(socket.resp_listen.ip(), LOOPBACK);
+        assert_eq!(socket.http_listen.ip(), LOOPBACK);
+    }
+
+    #[test]
+    fn the_health_check_of_the_image_reaches_a_node_with_any_bind() {
+        let bound = in_image("bind 10.0.0.1");
+        assert_eq!(bound.config.http_listen.to_string(), "10.0.0.1:8101");
+        assert_eq!(bound.redis.http_loopback, Some(LOOPBACK));
     }
 }
