@@ -5,7 +5,7 @@
 //! 1. The keyspaces open only after they have all that the source had when it was last written.
 //! 2. A cut-over that fails or is interrupted leaves the source writable and the import running,
 //!    unless it may have taken effect.
-//! 3. It is refused while a Sentinel is seen to monitor the source.
+//! 3. It is refused while a Sentinel monitors the source, or may do so unseen.
 
 use bytes::Bytes;
 use mds_exec::Libraries;

@@ -70,9 +70,25 @@ impl Master {
         Ok(Some(Vec::from_iter(hosts)))
     }
 
+    /// The addresses of its replicas, without imports and similar tools.
+    fn promotable_replicas(&mut self) -> Result<Vec<String>> {
+        let mut replicas = self.replica_addresses()?;
+        replicas.retain(|replica| !replica.ends_with(NO_PORT));
+        Ok(replicas)
+    }
+
     /// A Sentinel would promote a replica, which has no fence, once this server stops.
     pub(crate) fn check_has_no_sentinel(&mut self) -> Result<()> {
-        let hosts = self.sentinels()?.unwrap_or_default();
+        let Some(hosts) = self.sentinels()? else {
+            if self.is_in_cluster || self.promotable_replicas()?.is_empty() {
+                return Ok(());
+            }
+            return refuse(format!(
+                "{} has replicas and refuses CLIENT LIST, so a Sentinel may make one of them a \
+                 second master after the cut-over. Allow +client|list, or stop the replicas",
+                self.connection.address
+            ));
+        };
         if hosts.is_empty() {
             return Ok(());
         }
@@ -101,8 +117,7 @@ impl Master {
             return Ok(Vec::new());
         }
         let address = self.connection.address.clone();
-        let mut replicas = self.replica_addresses()?;
-        replicas.retain(|replica| !replica.ends_with(NO_PORT));
+        let replicas = self.promotable_replicas()?;
         let sentinels = match self.sentinels()? {
             Some(hosts) if !hosts.is_empty() => Some(format!(
                 "Sentinels on {} monitor {address}",

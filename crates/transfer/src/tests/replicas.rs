@@ -330,6 +330,7 @@ fn a_cut_over_ignores_expiries_but_needs_the_master_of_the_present_stream() {
     for (info, expected) in [
         ("rdb_changes_since_last_save:7", "Ok("),
         ("role:slave", "URL of its master"),
+        ("slave0:ip=db2,port=6379,lag=0", "refuses CLIENT LIST"),
         ("master_replid:new\nmaster_replid2:id", "has been restarted"),
     ] {
         let (cluster, source) = (Fake::default(), source());
