@@ -230,10 +230,11 @@ pub(super) fn invitation(config: &NodeConfig, members: usize, options: &str) -> 
         _ => "two more machines",
     };
     let (peer, dir) = (config.member_info().peer_addr, config.data_dir.display());
-    if is_loopback(host_of(&peer)) {
+    if is_loopback(host_of(&peer)) || config.peer_listen.ip().is_loopback() {
         return format!(
-            "Other machines cannot join, because the peer port is {peer}. To allow that, restart \
-             with\n--advertise HOST. `mydatastore token --dir {dir}` prints the join token.\n"
+            "Other machines cannot join, because the peer port is on loopback. To allow that, \
+             restart with\n--advertise HOST. `mydatastore token --dir {dir}` prints the join \
+             token.\n"
         );
     }
     let mut command = format!(
@@ -276,6 +277,7 @@ mod tests {
         NodeConfig {
             single_listen: "0.0.0.0:6379".parse().ok(),
             resp_advertise: "db1:7101".to_owned(),
+            peer_listen: "0.0.0.0:9101".parse().unwrap(),
             peer_advertise: "db1:9101".to_owned(),
             ..NodeConfig::default()
         }
