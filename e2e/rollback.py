@@ -3,10 +3,10 @@
 
     python3 e2e/rollback.py OLD NEW [--seconds 8]
 
-OLD and NEW are binaries `mydatastore`, and OLD is the last release. The steps are those of docs/upgrades.md, one node at
-a time: hold the level, upgrade, roll back, upgrade again, release the level. Clients write and read all the time, as in
-upgrade.py, and after each step collections, transactions and expiries are written and all earlier ones are read. In the
-end the cluster has the level of a new cluster of NEW. If that is higher, OLD is refused. Needs nothing but Python.
+OLD and NEW are binaries `mydatastore`, and OLD is the last release. The steps are those of docs/upgrades.md, one node
+at a time: hold the level, upgrade, roll back, upgrade again, release the level. Clients write and read all the time, as
+in upgrade.py, and after each step collections, transactions and expiries are written and all earlier ones are read. In
+the end the cluster has the level of a new cluster of NEW. If that is higher, OLD is refused. Needs nothing but Python.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@
 //! - [`router`]: which protocol serves a request;
 //! - [`layers`]: the state above the store, and the store's calls into it;
 //! - [`paxos`]: the proposer, for commands that read before they write;
-//! - [`sequencer`]: one order for all commands of a database; [`upgrade`]: changing over to it;
+//! - [`sequencer`]: one order for all commands of a database;
 //! - [`keyspace`]: blocked clients, eviction, garbage collection, events and pub/sub;
 //! - [`snapshot`]: consistent snapshots, for backups; [`loading`]: imports;
 //! - [`activity`]: hot keys and slow commands; [`inventory`]: keys and bytes by database.

@@ -204,7 +204,7 @@ impl Round {
             unheard = unheard.without(self.acceptors.index_of(cx.view.me).into_iter().collect());
         }
         let mut keys = changes.iter().map(|change| &self.keys[change.key]);
-        if unheard.is_empty() || !keys.any(|key| takes_weak_writes(key)) {
+        if unheard.is_empty() || !keys.any(takes_weak_writes) {
             return Clearance::Propose;
         }
         let until_ns = match adjacent {
