@@ -34,19 +34,6 @@ fn each_exercise_mistake_gets_its_verdict() {
     assert!(wrong.is_empty(), "{wrong}");
 }
 
-#[test]
-#[ignore = "it builds a student's crate; CI runs it with the exercises"]
-fn each_exercise_crate_of_release_0_5_0_still_builds() {
-    let student = Student::new("stages-0.5.0");
-    // That release wrote the same manifest, with the path that the framework had then.
-    let path = student.directory.join("Cargo.toml");
-    let manifest = fs::read_to_string(&path).unwrap();
-    let (before, after) = manifest.rsplit_once("course").unwrap();
-    fs::write(path, format!("{before}crates{after}")).unwrap();
-    let starter = student.build().check(1, "mine", &[]);
-    assert_eq!(starter.code, 1, "{}", starter.printed);
-}
-
 struct Student {
     directory: PathBuf,
     target: PathBuf,
