@@ -56,14 +56,7 @@ fn apply_at(
     words: &[Bytes],
     keys: &[(&str, Option<&Value>)],
 ) -> (Change, Reply) {
-    apply_in(WorkingSet::new(now_ms, bytes_max, 0), words, keys)
-}
-
-fn apply_in(
-    mut db: WorkingSet,
-    words: &[Bytes],
-    keys: &[(&str, Option<&Value>)],
-) -> (Change, Reply) {
+    let mut db = WorkingSet::new(now_ms, bytes_max, 0);
     for (key, value) in keys {
         db.place(unescape(key), value.map(|value| value.found(None)));
     }

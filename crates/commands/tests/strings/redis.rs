@@ -15,7 +15,7 @@ use mds_commands::{Reply, WorkingSet};
 use mds_testkit::client::Client;
 
 use super::random::Random;
-use super::{Change, Value, apply_at, apply_in};
+use super::{Change, Value, apply_at, change_of};
 
 const BYTES_MAX: usize = 1 << 20;
 /// How far the clocks of a command and of the question before it may be apart.
@@ -72,7 +72,18 @@ impl Pair {
             ..Default::default()
         };
         db.set_trees(Default::default(), sizes);
-        let (change, our_reply) = apply_in(db, words, &[("k", before.as_ref())]);
+        db.place("k".into(), before.as_ref().map(|value| value.found(None)));
+        let (change, our_reply) = change_of(db, "k", |db| {
+            let reply = db.run(words).unwrap_or_else(Reply::Error);
+            // A dense sketch of any length takes small changes as patches.
+            if words[0] == "PFADD"
+                && let Ok(Reply::Bulk(bytes)) = db.run(&fixed("GET k"))
+            {
+                db.run(&["SET".into(), "k".into(), bytes, "KEEPTTL".into()])
+                    .unwrap();
+            }
+            reply
+        });
         let ours = match change {
             Change::Nothing => before.clone(),
             Change::Put(value) => Some(value),
