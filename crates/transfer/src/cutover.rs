@@ -5,7 +5,7 @@
 //! 1. The keyspaces open only after they have all that the source had when it was last written.
 //! 2. A cut-over that fails or is interrupted leaves the source writable and the import running,
 //!    unless it may have taken effect.
-//! 3. It is refused while a Sentinel monitors the source, or may do so unseen.
+//! 3. By default it is refused while a Sentinel monitors the source, or may do so unseen.
 
 use bytes::Bytes;
 use mds_exec::Libraries;
@@ -42,6 +42,8 @@ pub struct Options {
     pub fences: bool,
     /// Whether all keys are compared. Otherwise a sample is, if the import is a replica.
     pub compares_all: bool,
+    /// Whether it goes on although a Sentinel may monitor the source.
+    pub ignores_sentinels: bool,
 }
 
 /// How an import has ended.
@@ -179,7 +181,9 @@ pub fn finish(
                     master.connection.address
                 ));
             }
-            master.check_has_no_sentinel()?;
+            if !options.ignores_sentinels {
+                master.check_has_no_sentinel()?;
+            }
         }
         // Most of the lag is made up while the source is still serving.
         catch_up_all(&session, masters)?;

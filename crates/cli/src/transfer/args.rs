@@ -262,6 +262,9 @@ pub(super) struct FinishArgs {
     /// Compare all keys before opening, not only a sample; writers wait for that
     #[arg(long)]
     pub(super) verify: bool,
+    /// Go on although Sentinels may monitor the source; stop them before you stop the source
+    #[arg(long)]
+    pub(super) ignore_sentinels: bool,
     #[command(flatten)]
     pub(super) redis: RedisArgs,
     #[command(flatten)]

@@ -171,6 +171,7 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let options = cutover::Options {
         fences: args.fence,
         compares_all: args.verify,
+        ignores_sentinels: args.ignore_sentinels,
     };
     let mut warnings = Vec::new();
     for master in &mut masters {

@@ -277,6 +277,7 @@ fn a_cut_over_opens_only_equal_data_and_takes_its_fence_back_otherwise() {
         let options = Options {
             fences,
             compares_all: false,
+            ignores_sentinels: false,
         };
         let outcome = finish(
             following(&cluster, commands),
@@ -317,6 +318,7 @@ fn an_interrupted_cut_over_lifts_the_fence_of_a_killed_one_too() {
     let options = Options {
         fences: true,
         compares_all: false,
+        ignores_sentinels: false,
     };
     let interrupt = || Err(Error::Unavailable("interrupted".into()));
     let error = finish(current(), &mut connect(&source), options, &interrupt).unwrap_err();
@@ -341,6 +343,7 @@ fn a_cut_over_ignores_expiries_but_needs_the_master_of_the_present_stream() {
         let options = Options {
             fences: false,
             compares_all: false,
+            ignores_sentinels: false,
         };
         let session = following(&cluster, "SADD a x y z;SET b 1");
         let outcome = finish(session, &mut connect(&source), options, &|| Ok(()));
@@ -355,6 +358,7 @@ fn a_cut_over_is_refused_before_the_fence_while_a_sentinel_monitors_the_source()
     let options = Options {
         fences: true,
         compares_all: false,
+        ignores_sentinels: false,
     };
     let session = following(&cluster, "SADD a x y z;SET b 1");
     let error = finish(session, &mut connect(&source), options, &|| Ok(())).unwrap_err();
@@ -363,7 +367,12 @@ fn a_cut_over_is_refused_before_the_fence_while_a_sentinel_monitors_the_source()
         "{error}"
     );
     assert!(source.settings.lock().unwrap().is_empty());
-    assert!(cluster.lock().load.is_some());
+    let options = Options {
+        ignores_sentinels: true,
+        ..options
+    };
+    let session = Session::current(&cluster).unwrap().unwrap();
+    finish(session, &mut connect(&source), options, &|| Ok(())).unwrap();
 }
 
 #[test]
