@@ -211,7 +211,7 @@ impl ClusterView {
         Some((*self.bounds.get(&database)?, policy))
     }
 
-    /// Whether this node cannot serve until somebody releases the feature level.
+    /// Whether this node cannot serve until an administrator runs `level release`.
     pub fn is_held_below_floor(&self) -> bool {
         self.standing == MemberState::AwaitingUpgrade && self.access.holds_level()
     }

@@ -77,7 +77,10 @@ fn engine_bytes(data: &std::path::Path) -> u64 {
 
 #[test]
 fn data_of_every_release_is_whole_and_smaller_after_its_conversion() {
-    for release in RELEASES.iter().filter(|it| it.level < COMPRESSED_FROM) {
+    for release in RELEASES
+        .iter()
+        .filter(|release| release.level < COMPRESSED_FROM)
+    {
         let folder = released::folder().join(release.folder);
         let root = tempfile::tempdir().unwrap();
         unpack(&fs::read(folder.join(PACK)).unwrap(), root.path());

@@ -16,7 +16,7 @@ fn add_words_of_targeted_tests(path: &Path, is_test: bool, words: &mut BTreeSet<
         for entry in fs::read_dir(path).unwrap() {
             add_words_of_targeted_tests(&entry.unwrap().path(), is_test, words);
         }
-    } else if is_test && path.extension().is_some_and(|it| it == "rs") {
+    } else if is_test && path.extension().is_some_and(|extension| extension == "rs") {
         let source = fs::read_to_string(path).unwrap();
         let calls = ["assert_noticed(", "assert_each_noticed(", "switch(Some("];
         if calls.iter().any(|call| source.contains(call)) {

@@ -71,9 +71,10 @@ impl<'a> Succession<'a> {
 
     fn check(&mut self, status: &Status) {
         let is_accepted = [0, self.accepted_ms].contains(&status.stored_ms);
-        let lack = match is_accepted {
-            true => None,
-            false => lack_in(&self.location.repository(), status.stored_ms),
+        let lack = if is_accepted {
+            None
+        } else {
+            lack_in(&self.location.repository(), status.stored_ms)
         };
         if lack.is_none() {
             self.accepted_ms = status.stored_ms;

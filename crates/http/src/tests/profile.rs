@@ -60,7 +60,7 @@ fn a_profile_names_what_the_process_does_and_there_is_one_at_a_time() {
         // A busy machine may not run the spinning thread in one of these seconds.
         let has_stack = (0..PROFILES_MAX).any(|_| take_two().contains("spins_for_the_profile"));
         let mut pictures = (0..PROFILES_MAX).map(|_| served.get("/debug/pprof/profile?seconds=1"));
-        let picture = pictures.find(|it| it.text().contains("spins_for_the_profile"));
+        let picture = pictures.find(|picture| picture.text().contains("spins_for_the_profile"));
         stop.store(true, Ordering::Relaxed);
         assert!(has_stack, "no profile has the spinning thread");
         let picture = picture.expect("no picture has the spinning thread");

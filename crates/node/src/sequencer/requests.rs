@@ -19,7 +19,7 @@ pub(crate) fn sequencer_of(request: &Request) -> Option<u8> {
         Op::Get { key } if request.options.is_pipelined => database_of(key),
         Op::Update { keys, .. } => database_of(keys.first()?),
         Op::Flush { database, .. } | Op::Size { database } => {
-            Some(*database).filter(|it| *it < DATABASE_COUNT)
+            Some(*database).filter(|number| *number < DATABASE_COUNT)
         }
         _ => None,
     }

@@ -158,7 +158,8 @@ impl Term {
             return;
         }
         let reads_store = self.is_read_only || self.overlay.trim(applied, bytes_max);
-        let (may_count, now_ns) = (reads_store && !self.is_read_only, cx.now.mono_ns);
+        let may_count = reads_store && !self.is_read_only;
+        let now_ns = cx.now.mono_ns;
         let count_ns = self.count.next_step_ns(now_ns).filter(|_| may_count);
         let build_ns = self.continue_builds(cx);
         if self.queue.is_empty() && count_ns.is_none_or(|at_ns| at_ns > now_ns) {

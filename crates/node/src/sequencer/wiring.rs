@@ -197,7 +197,9 @@ impl Layers {
             let why = "all keys of a command must be in the same database";
             return Err(RequestError::BadRequest(why.to_owned()));
         }
-        let (what, bytes, limit) = ("command", command.bytes(), COMMAND_BYTES_MAX);
+        let what = "command";
+        let bytes = command.bytes();
+        let limit = COMMAND_BYTES_MAX;
         if bytes > limit {
             return Err(RequestError::TooLarge { what, bytes, limit });
         }

@@ -402,7 +402,8 @@ fn a_copy_whose_source_is_lost_goes_on_from_one_that_has_settled_less() {
     let copied = trio.node(3).io.ledger();
     let remaining = trio.node(2).io.ledger();
     for partition in all() {
-        let (from, to) = (remaining.partition(partition), copied.partition(partition));
+        let from = remaining.partition(partition);
+        let to = copied.partition(partition);
         assert_eq!(to.state, PartitionState::Held, "{partition}");
         assert!(to.settled >= source.partition(partition).settled);
         assert_eq!((to.settled, to.chain), (from.settled, from.chain));

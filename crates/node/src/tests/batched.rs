@@ -106,7 +106,8 @@ fn the_text_of_a_script_crosses_a_link_once_and_again_after_a_reconnect() {
     );
     let in_database = [&mds_types::database::prefix(0)[..], b"k"].concat();
     for (key, is_transaction) in [(&b"k"[..], false), (b"k", true), (&in_database, false)] {
-        let (mut trio, keys) = (warm(), vec![Bytes::copy_from_slice(key)]);
+        let mut trio = warm();
+        let keys = vec![Bytes::copy_from_slice(key)];
         let key = String::from_utf8_lossy(key).into_owned();
         let [first, _, third] = replicas(&mut trio, &keys[0]);
         let named = vec![Bytes::from("k")];

@@ -26,7 +26,8 @@ fn no_order_of_requests_shows_a_part_of_a_write() {
         "TOUCH {t}a {t}b",
     ];
     for seed in sweep::seeds(0..100) {
-        let (mut client, mut random) = (Client::new(), SplitMix64::new(seed));
+        let mut client = Client::new();
+        let mut random = SplitMix64::new(seed);
         for (conn, line) in (CONN + 1..).zip(lines) {
             client.front.open(conn, String::new());
             let mut input = BytesMut::from(format!("{line}\r\n").as_bytes());

@@ -54,9 +54,10 @@ fn masked(line: &[u8]) -> Vec<u8> {
     let mut line = line.to_vec();
     let mut follows_option = false;
     for word in line.split_mut(|byte| *byte == 0) {
-        let secret = match follows_option {
-            true => Some(0..word.len()),
-            false => value_of_option(word).or_else(|| password_of_url(word)),
+        let secret = if follows_option {
+            Some(0..word.len())
+        } else {
+            value_of_option(word).or_else(|| password_of_url(word))
         };
         follows_option = !follows_option && SECRET_OPTIONS.contains(&&*word);
         word[secret.unwrap_or_default()].fill(b'*');

@@ -120,7 +120,9 @@ fn open(pid: i32) -> Option<OwnedFd> {
 #[cfg(target_os = "linux")]
 fn command_line(pid: i32) -> Vec<String> {
     let process = procfs::process::Process::new(pid);
-    process.and_then(|it| it.cmdline()).unwrap_or_default()
+    process
+        .and_then(|process| process.cmdline())
+        .unwrap_or_default()
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -174,7 +174,7 @@ impl Listeners {
         let closed_by = self
             .ports
             .as_ref()
-            .filter(|it| is_closed(it))
+            .filter(|ports| is_closed(ports))
             .map(|(_, by)| *by);
         let by = given.map(|(_, by)| by).or(closed_by);
         // The image's health check reads no redis.conf, and asks on loopback.

@@ -63,7 +63,7 @@ impl ClusterSetup {
     }
 
     fn declared_options(&self, view: &ClusterView) -> DeclaredOptions {
-        let password = self.password.as_deref().filter(|it| !it.is_empty());
+        let password = self.password.as_deref().filter(|text| !text.is_empty());
         DeclaredOptions::of(password, self.limits(), &view.me.to_string())
     }
 
@@ -140,7 +140,7 @@ impl ClusterSetup {
         let edits = Edits {
             users: declared
                 .as_ref()
-                .map_or(Ok(Vec::new()), |it| it.edited(dir))?,
+                .map_or(Ok(Vec::new()), |users| users.edited(dir))?,
             has_new_password: DeclaredOptions::load(dir)?.is_some_and(is_other_password),
         };
         let (is_alone, mut ignored) = (is_founder || view.members.len() == 1, Vec::new());

@@ -96,7 +96,7 @@ fn run_steadily(lab: &Lab, writers: &[Writer; 2]) {
     let counts = || {
         writers
             .each_ref()
-            .map(|it| it.acked_count.load(Ordering::Relaxed))
+            .map(|writer| writer.acked_count.load(Ordering::Relaxed))
     };
     let goals = counts().map(|count| count + STEADY_WRITES);
     lab.wait_until("the writers go on", || {

@@ -118,8 +118,14 @@ impl Node {
         let ledger = self.store.reader().ledger();
         let record = |key: &u64| workload::record(*key, time, epoch, &mut self.random);
         let mut records = Vec::from_iter(keys.iter().map(record));
-        records.retain(|it| ledger.partition(partition(&it.key)).state == PartitionState::Held);
-        let batch = Vec::from_iter(records.iter().map(|it| (Purpose::Write, it.clone())));
+        records.retain(|record| {
+            ledger.partition(partition(&record.key)).state == PartitionState::Held
+        });
+        let batch = Vec::from_iter(
+            records
+                .iter()
+                .map(|record| (Purpose::Write, record.clone())),
+        );
 
         self.model.writes_in_flight = records;
         let outcomes = unless_behind(self.store.merge_for(&batch))?;

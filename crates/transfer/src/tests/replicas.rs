@@ -353,7 +353,8 @@ fn a_cut_over_ignores_expiries_but_needs_the_master_of_the_present_stream() {
 
 #[test]
 fn a_cut_over_is_refused_before_the_fence_while_a_sentinel_monitors_the_source() {
-    let (cluster, source) = (Fake::default(), source());
+    let cluster = Fake::default();
+    let source = source();
     *source.clients.lock().unwrap() = Some("id=4 addr=db2:5000 name=sentinel-0a-pubsub");
     let options = Options {
         fences: true,

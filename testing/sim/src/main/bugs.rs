@@ -35,15 +35,19 @@ pub(crate) fn search(args: &BugsArgs) -> Result<bool, Box<dyn Error>> {
         [] => (Mutation::ALL.iter().copied())
             .filter(|bug| bug.shows_in_runs())
             .collect(),
-        names => names.iter().map(|it| named(it)).collect::<Result<_, _>>()?,
+        names => names
+            .iter()
+            .map(|name| named(name))
+            .collect::<Result<_, _>>()?,
     };
     // A planted bug may panic. The run reports that as a violation.
     std::panic::set_hook(Box::new(|_| {}));
     let seeds = args.start..args.start + args.seeds;
     let stopwatch = Stopwatch::start();
-    let caught = match args.count {
-        true => print_counts(&bugs, &seeds),
-        false => print_first_seeds(&bugs, &seeds),
+    let caught = if args.count {
+        print_counts(&bugs, &seeds)
+    } else {
+        print_first_seeds(&bugs, &seeds)
     };
     let (_, cpu_s) = stopwatch.elapsed_s();
     println!("{caught} of {} caught, in {cpu_s:.0} CPU s", bugs.len());

@@ -35,9 +35,10 @@ pub(in crate::start) struct Limits {
 
 impl Limits {
     fn limit(self) -> Limit {
-        let policy = match self.is_volatile {
-            true => EvictionPolicy::Volatile,
-            false => EvictionPolicy::AllKeys,
+        let policy = if self.is_volatile {
+            EvictionPolicy::Volatile
+        } else {
+            EvictionPolicy::AllKeys
         };
         self.bytes_max.map(|bytes| (bytes, policy))
     }

@@ -2,8 +2,8 @@
 //!
 //! The engine writes files of many megabytes and syncs each once, at its end. All of that then
 //! stands in the disk's queue, and whatever comes later waits behind it: the log's next sync, say,
-//! with everybody's writes. With three stores on one disk those were 10 to 40 ms at a time. So as
-//! long as somebody writes, a thread has the disk write what there is, a little at a time.
+//! with everybody's writes. With three stores on one disk those were 10 to 40 ms at a time. So
+//! while the engine writes a file, a background thread starts its writeback in small steps.
 //!
 //! What it does not do: make anything durable. Each writer syncs its file through a handle of
 //! its own, and hears of every failure there; one that is met here is of no consequence.

@@ -111,7 +111,8 @@ fn all_commands_reply_as_for_plain_strings() {
     let templates: Vec<&str> = templates.split(['|', '\n']).collect();
     let mut random = SplitMix64::new(3);
     let mut below = |bound: usize| random.below(bound as u64) as usize;
-    let (mut paged, mut plain) = (Bench::with_small_pages(), Bench::without_pages());
+    let mut paged = Bench::with_small_pages();
+    let mut plain = Bench::without_pages();
     for bench in [&mut paged, &mut plain] {
         bench.run(&split("RPUSH l a b c"));
     }
