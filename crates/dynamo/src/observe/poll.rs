@@ -134,9 +134,12 @@ impl Core {
                 Outcome::Replicas(asked.iter().map(|it| (*it, Holding::Unknown)).collect())
             }
             StatusPoll::Members { .. } | StatusPoll::Reports { .. } => {
-                let unanswered = |node| match self.links.is_usable(node) {
-                    true => Described::Silent,
-                    false => Described::Away(self.links.away_since_ms(node, now)),
+                let unanswered = |node| {
+                    if self.links.is_usable(node) {
+                        Described::Silent
+                    } else {
+                        Described::Away(self.links.away_since_ms(node, now))
+                    }
                 };
                 Outcome::Members(others.map(|node| (node, unanswered(node))).collect())
             }
