@@ -9,6 +9,8 @@ image=${MYDATASTORE_IMAGE:-mydatastore:dev}
 operator_image=${MDS_OPERATOR_IMAGE:-mds-operator:dev}
 namespace=${NAMESPACE:-mydatastore}
 operator_namespace=mydatastore-system
+# Where a container of Compose has the password.
+password_file=/data/secrets/password
 
 usage() {
     cat <<'TEXT'
@@ -16,6 +18,7 @@ usage() {
 
   dc            build the image, start Compose, and open a tmux session that monitors it
   dc!           stop that session and Compose, and delete all data
+  dc-password   print the generated password of the user default
   dc-e2e        run a k6 load test through the load balancer, verifying every read
   dc-pprof [S]  write a CPU profile of a running node to profile.svg (S seconds, default 10)
   scale N       scale Compose to N nodes; removed nodes hand over their data
@@ -23,7 +26,7 @@ usage() {
 
   k8-init       create a fresh local Kubernetes cluster with a metrics server
   k8            install the operator and a cluster, built from this checkout
-  k8-operator   run the operator on this machine instead of in the cluster; it must be able to reach the pods
+  k8-operator   run the operator on this machine instead of in the cluster; it must reach the pods, despite their network policies
   k8-r          rebuild and load the images, restart the operator, and restart the nodes one at a time
   k8!           delete everything that k8 installed
   k8-e2e        run the operator's end-to-end tests
@@ -156,11 +159,12 @@ case $verb in
         need tmux "apt install tmux"
         build_image
         compose up -d
+        compose logs --no-log-prefix users
         tmux kill-session -t "$session" 2>/dev/null || true
         tmux new-session -d -s "$session" -c "$PWD" "docker logs -f \$(docker ps -qf label=com.docker.compose.service=nginx); exec \$SHELL"
         tmux split-window -h -t "$session" -c "$PWD" "exec \$SHELL"
         # Whichever store runs, as the ones before it may have been killed. Below both, because the table is wide.
-        tmux split-window -f -t "$session" -c "$PWD" "watch -n 2 'docker exec \$(docker ps -qf label=com.docker.compose.service=store | head -1) /mydatastore status'"
+        tmux split-window -f -t "$session" -c "$PWD" "watch -n 2 'docker exec \$(docker ps -qf label=com.docker.compose.service=store | head -1) /mydatastore status --password-file $password_file'"
         if [ -t 1 ]; then tmux attach -t "$session"; else echo "tmux attach -t $session"; fi
         ;;
     'dc!')
@@ -170,15 +174,25 @@ case $verb in
         compose kill
         compose down -v --remove-orphans
         ;;
+    dc-password)
+        need_docker
+        compose run --rm -T password
+        ;;
     dc-e2e)
         need k6 "https://grafana.com/docs/k6/latest/set-up/install-k6/"
-        BASE_URL=${BASE_URL:-http://localhost:8080} k6 run e2e/load.js
-        BASE_URL=${BASE_URL:-http://localhost:8080} k6 run e2e/original.js
+        if [ -z "${BASE_URL:-}" ]; then
+            need_docker
+            # Each byte is escaped for the URL. A cluster without a password accepts any.
+            password=$(compose run --rm -T --entrypoint cat password "$password_file" | od -An -v -tx1 | tr -d '\n' | tr ' ' %)
+            export BASE_URL=http://default:$password@localhost:8080
+        fi
+        k6 run e2e/load.js
+        k6 run e2e/original.js
         ;;
     dc-pprof)
         need_docker
         [[ ${1:-10} =~ ^[1-9][0-9]?$ ]] || fail "usage: ./dev.sh dc-pprof [S], where S is 1 to 60 seconds"
-        compose exec -T store /mydatastore profile --seconds "${1:-10}" --out - >profile.svg.part || {
+        compose exec -T store /mydatastore profile --password-file "$password_file" --seconds "${1:-10}" --out - >profile.svg.part || {
             rm -f profile.svg.part
             fail "profiling failed: check that Compose is running (./dev.sh dc)"
         }
@@ -189,6 +203,7 @@ case $verb in
         need_docker
         stores=$(compose ps -q store)
         [ -n "$stores" ] || fail "no node is running: start Compose with ./dev.sh dc"
+        compose run --rm -T prepare
         more=$(($(wc -l <<<"$stores") + 1))
         for old in $stores; do
             # It serves when it is healthy. The old one hands over what it holds before it ends.
@@ -214,6 +229,7 @@ case $verb in
         kubectl -n "$operator_namespace" rollout status deployment/mds-operator --timeout=120s
         kubectl -n "$namespace" wait mds/dev --for=condition=Ready --timeout=180s
         kubectl -n "$namespace" get mds,pods
+        echo "the password: kubectl -n $namespace get secret dev-default-password -o jsonpath='{.data.password}' | base64 -d"
         ;;
     'k8!')
         need_part deploy/kubernetes

@@ -59,7 +59,8 @@ STEPS = {
     "browser-stages": Inputs(files=("e2e/page/*", "website/stages/*", ".ci/npm-install"), code=("mds-judge",)),
     "starters": Inputs(tests=("mds-judge",)),
     "alerts": Inputs(files=("deploy/prometheus/*",)),
-    "exercises": Inputs(tests=("mds-exercise", "mds-solutions")),
+    # The exercises name unit tests of these crates.
+    "exercises": Inputs(files=("crates/protocol/src/*", "crates/types/src/*"), tests=("mds-exercise", "mds-solutions")),
     "readme": Inputs(
         files=("README.md", "docs/start.md"), programs=("e2e/readme.py", "e2e/haproxy.py"), code=(SERVER,)
     ),
@@ -67,7 +68,7 @@ STEPS = {
     "minio": Inputs(tests=(SERVER,)),
     "redis": Inputs(
         files=("docs/from-redis.md", "docs/reference/*"),
-        programs=("e2e/redis_conf.py", "e2e/transfer.py"),
+        programs=("e2e/redis_conf.py", "e2e/takeover.py", "e2e/transfer.py"),
         tests=(SERVER, "mds-commands", "mds-exec"),
     ),
     "differential": Inputs(programs=("e2e/differential.py",), code=(SERVER,)),
@@ -83,7 +84,8 @@ CODE_READS = {
 
 #: Files outside a crate that its tests read. The binary embeds the course, but only serves it.
 TESTS_READ = {
-    "mds-types": ("*.rs", "docs/*", PAGE),
+    # The README has the command that runs the tests.
+    "mds-types": ("*.rs", "docs/*", "README.md", PAGE),
     "mds-mutations": ("*.rs",),
     "mds-commands": ("docs/reference/commands.md",),
     "mds-transfer": ("testing/testcluster/*",),
@@ -137,7 +139,7 @@ def workspace() -> list[Crate]:
 
 def default_base() -> str:
     branch = output("git", "rev-parse", "--symbolic-full-name", "HEAD").strip()
-    return output("git", "for-each-ref", "--format=%(upstream:short)", branch).strip() or "HEAD"
+    return output("git", "for-each-ref", "--format=%(upstream:short)", branch).strip() or "main"
 
 
 def changed_files(base: str) -> set[str]:

@@ -26,7 +26,7 @@ Without arguments, all steps run.
 
   changed           the steps and crates that the changed files can affect, committed or not
   failed            the steps whose last run has failed, or has not ended
-  --base COMMIT     `changed` counts from where HEAD left COMMIT (the upstream branch, or else HEAD)
+  --base COMMIT     `changed` counts from where HEAD left COMMIT (the upstream branch, or else main)
   --dry-run         prints the selection, and runs nothing
 
 Steps:

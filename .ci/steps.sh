@@ -60,9 +60,9 @@ from_conda() {
 }
 
 # Debian's Node.js is too old.
-has_node() { has npm && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'; }
-lacks_node() { ! has_node && lacks micromamba "Node.js 20"; }
-with_node() { has_node || from_conda node 'nodejs=22'; }
+has_node() { has npm && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'; }
+lacks_node() { ! has_node && lacks micromamba "Node.js 26"; }
+with_node() { has_node || from_conda node 'nodejs=26'; }
 
 # `valkey` and `redis VERSION` print the path of their server.
 valkey() { (from_conda valkey-server valkey-server && command -v valkey-server); }

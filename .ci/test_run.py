@@ -32,7 +32,7 @@ class Run(unittest.TestCase):
         self.write("README.md", "cargo test-database # all\n")
         self.write(".gitignore", "/target\n")
         self.write("one/data", "text")
-        self.git("init", "--quiet")
+        self.git("init", "--quiet", "--initial-branch", "main")
         self.commit()
 
     def write(self, file: str, text: str) -> None:
@@ -104,9 +104,11 @@ class Run(unittest.TestCase):
         self.write("one/data", "other text")
         self.assertIn("tests one", self.selection("changed"))
         self.assertIn("tests one three", self.selection("changed", "--base", "base"))
+        self.git("checkout", "--quiet", "-b", "work")
+        self.commit()
+        self.assertIn("tests one", self.selection("changed"))
         self.git("branch", "--quiet", "--set-upstream-to", "base")
         self.assertIn("tests one three", self.selection("changed"))
-        self.git("checkout", "--quiet", "one/data")
         (self.root / "two").mkdir()
         self.git("mv", "one/data", "two/data")
         self.assertIn("tests one two", self.selection("changed", "--base", "HEAD"))

@@ -162,8 +162,7 @@ class Meter:
 
     def check_memory(self) -> None:
         for node in self.running():
-            if node.process.poll() is not None:
-                sys.exit(f"FAILED: the node on port {node.port} has ended with code {node.process.returncode}")
+            node.check_running()
             peak_mib = process_field(node, "status", "VmHWM") / 1024
             if peak_mib > MEMORY_MAX_MIB:
                 sys.exit(f"FAILED: the node on port {node.port} has taken {peak_mib:.0f} MiB")
@@ -260,7 +259,7 @@ class Scenario:
         self.meter.stop(node, how)
 
     def start(self, node: Node) -> None:
-        node.process = node.spawn()
+        node.start()
         self.wait("the node is ready", lambda: node.metrics().get("ready"))
         node.await_write()
         self.traffic.add(node)
@@ -298,8 +297,7 @@ class Scenario:
         for node in self.nodes:
             self.stop(node, signal.SIGKILL)
             shutil.rmtree(node.directory)
-        restored = Node(self.options.binary, self.home, self.options.port + 3, self.limit)
-        self.stack.callback(restored.stop)
+        restored = Node(self.options.binary, self.home, self.options.port + 3, self.limit, self.stack)
         self.nodes[:] = [restored]
         self.wait("the new node is ready", lambda: restored.metrics().get("ready"))
         restored.cli("backup", "restore", str(self.home / "backup"))

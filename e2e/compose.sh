@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 binary=${1:-mydatastore}
 keys=300
 
-for needed in docker redis-cli openssl "$binary"; do
+for needed in docker curl redis-cli openssl "$binary"; do
     command -v "$needed" >/dev/null || {
         echo "$needed is needed" >&2
         exit 2
@@ -30,6 +30,12 @@ read_back() {
         exit 1
     }
 }
+refuses_strangers() {
+    [[ $(env -u REDISCLI_AUTH redis-cli -p 6380 get e2e:1) == NOAUTH* ]] || {
+        echo "a client without the password is served: $1" >&2
+        exit 1
+    }
+}
 work=$(mktemp -d)
 clean() {
     stores down -v
@@ -41,8 +47,19 @@ stores down -v >/dev/null 2>&1
 
 say "up --wait"
 stores up -d --wait --quiet-pull >/dev/null 2>&1
+refuses_strangers "after the first up"
+REDISCLI_AUTH=$(stores run --rm -T password 2>/dev/null)
+export REDISCLI_AUTH
 for_all 'SET e2e:# value-#' >/dev/null
 read_back "after they were written"
+
+say "the ports are on loopback, no log has the password, and Prometheus logs in"
+for published in nginx:8080 nginx:6380 prometheus:9090 grafana:3000; do
+    [ "$(stores port "${published%:*}" "${published#*:}")" = "127.0.0.1:${published#*:}" ]
+done
+[[ $(stores logs) != *"$REDISCLI_AUTH"* ]]
+timeout 60 sh -c 'until curl -s "localhost:9090/api/v1/query?query=sum(up)" | grep -q \"5\"; do sleep 0.5; done'
+stores run --rm -T bench bench --target nginx:6380 --seconds 1 >/dev/null
 
 say "a store dies, and is started again"
 died=$(stores ps -q store | head -1)
@@ -54,6 +71,7 @@ say "down, and up again"
 stores down >/dev/null 2>&1
 stores up -d --wait >/dev/null 2>&1
 read_back "after down and up"
+refuses_strangers "after down and up"
 
 say "each store is renewed, with other settings"
 before=$(stores ps -q store | sort)

@@ -23,15 +23,13 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from harness import CLUSTER_OFFSET, HTTP_OFFSET, PASSWORD, PEER_OFFSET, Client, Node, ReplyError, start_cluster, wait
+from harness import CLUSTER_OFFSET, PASSWORD, Client, Node, Process, ReplyError, fetch, start_cluster, wait
+from writers import repeating
 
 BUCKET = "s3://bucket/mds"
 ACCOUNTS = 400
@@ -52,32 +50,29 @@ def check(holds: object, what: str) -> None:
         sys.exit(1)
 
 
-class Minio:
+class Minio(Process):
     """A server with one bucket. Nodes that start later get its credentials."""
 
-    def __init__(self, home: Path, port: int) -> None:
-        self.home, self.address = home, f"127.0.0.1:{port}"
-        (home / "minio/bucket").mkdir(parents=True)
+    def __init__(self, home: Path, port: int, stack: contextlib.ExitStack) -> None:
+        super().__init__("MinIO", home / "minio.log", stack)
+        self.directory = home / "minio"
+        self.address = f"127.0.0.1:{port}"
+        (self.directory / "bucket").mkdir(parents=True)
         os.environ.update(AWS_ACCESS_KEY_ID="tester", AWS_SECRET_ACCESS_KEY=PASSWORD)
         os.environ.update(AWS_ENDPOINT_URL=f"http://{self.address}", AWS_ALLOW_HTTP="true")
+        self.environment.update(HOME=str(home), MINIO_ROOT_USER="tester", MINIO_ROOT_PASSWORD=PASSWORD)
+        self.environment.update(MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_PROMETHEUS_AUTH_TYPE="public")
         self.start()
 
+    def command(self) -> list[str]:
+        return [os.environ.get("MINIO", "minio"), "server", "--quiet", "--address", self.address, str(self.directory)]
+
     def start(self) -> None:
-        settings = {"ROOT_USER": "tester", "ROOT_PASSWORD": PASSWORD, "UPDATE": "off", "BROWSER": "off"}
-        settings["PROMETHEUS_AUTH_TYPE"] = "public"
-        variables = {**os.environ, "HOME": str(self.home), **{f"MINIO_{k}": v for k, v in settings.items()}}
-        command = [os.environ.get("MINIO", "minio"), "server", "--quiet", "--address", self.address, "minio"]
-        self.process = subprocess.Popen(command, env=variables, cwd=self.home, stdout=subprocess.DEVNULL)
+        super().start()
         wait("MinIO serves", lambda: self.get("health/cluster") == "")
 
-    def stop(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
     def get(self, path: str) -> str:
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://{self.address}/minio/{path}") as reply:
-            return str(reply.read().decode())
+        return fetch(f"http://{self.address}/minio/{path}").decode()
 
     def requests(self) -> float:
         lines = self.get("metrics/v3/api/requests").splitlines()
@@ -115,25 +110,6 @@ class Bank:
         return at - min((acknowledged for number, _, acknowledged in self.done if number > count), default=at)
 
 
-@contextlib.contextmanager
-def repeating(*works: Callable[[], object]) -> Iterator[None]:
-    """Repeats each work on a thread. The first error is raised at the end."""
-    stop = threading.Event()
-
-    def repeat(work: Callable[[], object]) -> None:
-        while not stop.is_set():
-            work()
-
-    with ThreadPoolExecutor(len(works)) as pool:
-        futures = [pool.submit(repeat, work) for work in works]
-        try:
-            yield
-        finally:
-            stop.set()
-        for future in futures:
-            future.result()
-
-
 def caught_up(node: Node) -> Any:
     """Waits until the backup has the present, and returns its status."""
     now_ms = time.time() * 1000
@@ -143,8 +119,7 @@ def caught_up(node: Node) -> Any:
 
 def fill(port: int, numbers: range) -> None:
     with contextlib.closing(Client(port)) as client:
-        for at in range(0, len(numbers), 1000):
-            client.pipeline([("SET", f"key:{it:012}", random.randbytes(50).hex()) for it in numbers[at : at + 1000]])
+        client.in_batches(("SET", f"key:{it:012}", random.randbytes(50).hex()) for it in numbers)
 
 
 def measured(node: Node, *words: str) -> tuple[float, float, int]:
@@ -168,9 +143,7 @@ class Scenarios:
             yield start_cluster(self.args.binary, Path(home), self.args.port + shift, count, options, stack)
 
     def minio(self) -> Minio:
-        minio = Minio(self.home, self.args.port + 9)
-        self.stack.callback(minio.stop)
-        return minio
+        return Minio(self.home, self.args.port + 9, self.stack)
 
     def destroy(self) -> None:
         self.minio()
@@ -178,7 +151,7 @@ class Scenarios:
         with self.cluster(self.args.nodes, "--backup", BUCKET) as nodes:
             runner = caught_up(nodes[0])["runner"]
             if len(nodes) > 1:
-                first, other, *_ = sorted(nodes, key=lambda it: runner != f"node-{it.port}")
+                first, other, *_ = sorted(nodes, key=lambda it: runner != it.name)
                 first.stop()
                 check(caught_up(other)["runner"] != runner, "another node has taken the backup over")
                 first.restart(signal.SIGKILL)
@@ -191,7 +164,7 @@ class Scenarios:
                     node.stop()
         check(all(bank.done[-1][2] > ended - 1 for bank in banks), "the clients have worked until the end")
         with self.cluster(1) as [node]:
-            node.cli("backup", "restore", BUCKET, "--replace")
+            node.cli("backup", "restore", BUCKET, "--replace", "--no-undo")
             lost = max(bank.age_s(node, ended + 0.05) for bank in banks)
             check(lost <= 2, f"{sum(len(it.done) for it in banks)} transfers; the last {lost:.2f} s are lost")
             ages = []
@@ -224,7 +197,7 @@ class Scenarios:
             caught_up(node)
             print(f"the backup has caught up after {time.time() - began:.0f} s")
         with self.cluster(1) as [node]:
-            node.cli("backup", "restore", BUCKET, "--replace")
+            node.cli("backup", "restore", BUCKET, "--replace", "--no-undo")
             check(bank.age_s(node, began) == 0, "it has all writes of the outage")
 
     def speed(self) -> None:
@@ -275,11 +248,11 @@ class Scenarios:
         chain, base, count = self.home / "chain", self.home / "base", self.args.count or 86_400
         with contextlib.ExitStack() as stack:
             # With few partitions, the deltas of a day take minutes. With seeds, a node waits for `init`.
-            offsets = {"seeds": PEER_OFFSET, "peer-listen": PEER_OFFSET}
-            offsets |= {"http-listen": HTTP_OFFSET, "resp-listen": CLUSTER_OFFSET}
-            options = [f"--{name}=127.0.0.1:{self.args.port + it}" for name, it in offsets.items()]
-            node = Node(self.args.binary, self.home, self.args.port, [*options, "--requirepass", PASSWORD])
-            stack.callback(node.stop)
+            node = Node(self.args.binary, self.home, self.args.port, [], stack, start_now=False)
+            node.options += ["--requirepass", PASSWORD]
+            node.options += ["--seeds", node.peer_address, "--peer-listen", node.peer_address]
+            node.options += ["--http-listen", node.http_address, "--resp-listen", f"127.0.0.1:{node.cluster_port}"]
+            node.start()
             wait("the node listens", lambda: node.get("/v1/status"))
             node.cli("init", "--nodes=1", "--n=1", "--r=1", "--w=1", "--partitions=4")
             node.await_write()
@@ -298,7 +271,7 @@ class Scenarios:
         seconds = []
         for place in (base, chain):
             with self.cluster(1) as [node]:
-                took, cpu_s, kib = measured(node, "backup", "restore", str(place), "--replace")
+                took, cpu_s, kib = measured(node, "backup", "restore", str(place), "--replace", "--no-undo")
                 print(f"{place.name}: {took:.1f} s, {cpu_s:.1f} s of CPU time, {kib // 1024} MiB")
                 seconds.append(took)
         check(seconds[1] <= 2 * seconds[0], f"{count} deltas take {seconds[1] / seconds[0]:.2f} times as long")

@@ -118,6 +118,7 @@ class Data:
 class Trial:
     def __init__(self, node: Node, data: Data, writer: Future[None]) -> None:
         self.node = node
+        self.old = node.binary
         self.data = data
         self.writer = writer
 
@@ -129,11 +130,14 @@ class Trial:
         print(f"{step}: right after {sum(self.data.versions)} writes, {space_mb:.0f} MB on disk", flush=True)
 
     def switch(self, binary: Path) -> None:
-        self.node.stop(signal.SIGTERM)
-        if self.node.process.returncode:
-            sys.exit(f"FAILED: the node stopped with code {self.node.process.returncode}")
+        if self.node.binary == self.old:
+            # After so many writes, 0.5.0 may give up its stop after 4.5 s, and leave its WAL to the next start.
+            self.node.check_running()
+            self.node.stop(signal.SIGTERM)
+        else:
+            self.node.shut_down()
         self.node.binary = binary
-        self.node.process = self.node.spawn()
+        self.node.start()
 
     def upgrade_held(self, new: Path) -> None:
         self.switch(new)
@@ -183,7 +187,7 @@ class Trial:
             if not before:
                 break
             self.node.stop(signal.SIGKILL)
-            self.node.process = self.node.spawn()
+            self.node.start()
             left = self.unconverted_after_start()
             print(f"killed with {before / MB:.1f} MB to convert, resumed with {left / MB:.1f} MB", flush=True)
             # The piece that was in progress may be lost.
@@ -215,7 +219,7 @@ class Trial:
             sys.exit(f"FAILED: OLD ended with code {node.process.returncode}, which is no refusal")
         print(f"OLD says: {node.log.read_text().splitlines()[-1]}")
         node.binary = new
-        node.process = node.spawn()
+        node.start()
         if self.unconverted_after_start():
             sys.exit("FAILED: the conversion has begun again")
         node.await_write()
@@ -257,15 +261,13 @@ def main() -> None:
     options = parser.parse_args()
     if options.mb < 1 or options.kills < 1:
         parser.error("--mb and --kills have to be at least 1")
-    with tempfile.TemporaryDirectory(prefix="conversion-") as home:
-        node = Node(options.old, Path(home), options.port, SETTINGS)
+    with tempfile.TemporaryDirectory(prefix="conversion-") as home, contextlib.ExitStack() as stack:
+        node = Node(options.old, Path(home), options.port, SETTINGS, stack)
         try:
             run(node, options)
         except (SystemExit, Exception):
             print(*node.log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
             raise
-        finally:
-            node.stop()
 
 
 if __name__ == "__main__":

@@ -21,7 +21,6 @@ import itertools
 import random
 import re
 import signal
-import subprocess
 import sys
 import tempfile
 import threading
@@ -34,19 +33,18 @@ from pathlib import Path
 from typing import Any
 
 from harness import CLUSTER_OFFSET, Client, Node, ReplyError, start_cluster, wait
-from random_commands import WORDS, draw, templates_for
+from random_commands import HYPERLOGLOGS, KEY_NAMES, WORDS, draw, resize, templates_for
+from redis_server import RedisServer
 
 CLIENTS = 4
 #: A client compares all of its data after this many pipelines, and takes new keys.
 PIPELINES_PER_KEYS = 150
 STEPS_PER_PIPELINE_MAX = 5
-HYPERLOGLOGS = ["p1", "p2"]
-KEY_NAMES = sorted({*WORDS["any"], "lex", "g", "idem", *HYPERLOGLOGS})
 #: Their replies depend on the time, on the layout of a collection, or on chance once it is long.
 #: `SORT` takes an empty element for zero, as Redis 7 does, and `LCS` has a lower limit on long strings.
 UNCOMPARED = ("SORT_RO", "LCS", "SCAN", "RAND", "SPOP", "XINFO", "- + 9", "CLAIM 9", "PING", "ECHO", "PUBLISH")
 #: These errors promise that nothing was done.
-REFUSALS = ("QUORUM", "BUSY", "LOADING", "TRYAGAIN", "CLUSTERDOWN")
+REFUSALS = ("QUORUM", "TIMEOUT", "BUSY", "LOADING", "TRYAGAIN", "CLUSTERDOWN")
 #: Redis 8 prints a coordinate with fewer digits than Redis 7 and the cluster. It is the same number.
 COORDINATE = re.compile(r"\d\d\.\d{10,17}")
 SCRIPT = "return redis.pcall(unpack(ARGV))"
@@ -90,25 +88,6 @@ def fate_of(replies: list[Any]) -> Fate:
     if any(error.startswith("UNKNOWN") for error in errors):
         return Fate.UNKNOWN
     return Fate.REFUSED if any(error.startswith(REFUSALS) for error in errors) else Fate.DONE
-
-
-def resize(lot: random.Random) -> list[str]:
-    """A command that takes a value across the sizes at which it gets or loses pages."""
-    members = [f"member-{number}" for number in lot.sample(range(1500), lot.choice([40, 300, 700]))]
-    pairs = [word for member in members for word in (member.removeprefix("member-"), member)]
-    return lot.choice(
-        [
-            ["HSET", "h1", *pairs],
-            ["HDEL", "h1", *pairs[::2]],
-            ["SADD", "s1", *members],
-            ["SREM", "s1", *members],
-            ["ZADD", "z1", *pairs],
-            ["ZREMRANGEBYRANK", "z1", "3", "-3"],
-            ["RPUSH", "l1", *members],
-            ["LTRIM", "l1", "2", "20"],
-            ["SETRANGE", "k2", str(lot.randrange(200_000)), "far"],
-        ]
-    )
 
 
 class Comparison:
@@ -218,9 +197,6 @@ class Comparison:
             return
         theirs = self.run_on_redis(step)
         self.counts["replies"] += 1
-        # On the Cluster port, these delete without reading, and so do not count.
-        if self.on_cluster_port and step.commands[0][0] in ("DEL", "UNLINK"):
-            return
         if comparable(ours, step.is_unordered) != comparable(theirs, step.is_unordered):
             raise DifferenceError(f"{str(step.commands)[:500]}\n  here  {ours}\n  Redis {theirs}")
 
@@ -275,18 +251,9 @@ def inject_fault(nodes: list[Node], lot: random.Random) -> None:
         if fault == "freeze":
             victim.process.send_signal(signal.SIGCONT)
         else:
-            victim.process = victim.spawn()
+            victim.start()
     for victim in victims:
         victim.await_write()
-
-
-def start_redis(server: str, port: int, home: Path, stack: contextlib.ExitStack) -> None:
-    log = home / "redis.log"
-    options = ["--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", str(home), "--logfile", str(log)]
-    process = stack.enter_context(subprocess.Popen([server, *options, "--hz", "500"]))
-    stack.callback(process.kill)
-    # The test empties databases, so it must not reach another Redis that has this port.
-    wait("Redis starts", lambda: "Ready to accept connections" in log.read_text())
 
 
 def main() -> int:
@@ -303,7 +270,7 @@ def main() -> int:
     faults = 0
     with contextlib.ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        start_redis(options.redis_server, options.port - 1, home, stack)
+        RedisServer(options.redis_server, options.port - 1, ["--hz", "500"], stack).start()
         settings = ["--epoch-interval-ms", "5000"]
         nodes = start_cluster(options.binary.resolve(), home, options.port, options.nodes, settings, stack)
         comparisons = [Comparison(number, options, nodes) for number in range(CLIENTS)]

@@ -22,10 +22,17 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from harness import Node, wait
+
 FIRST_PORT = 16_379
 #: For each kind of value: its keys' prefix, their number, the value's bytes, connections and pipeline depth.
 DATA = [("small:", 500_000, 100, 50, 16), ("medium:", 100_000, 4_000, 50, 4), ("large:", 200, 1_000_000, 8, 1)]
+PARTITIONS, COPIES = 256, 3
+#: The ring does not divide the partitions evenly. A node has at least this part of an even share.
+SHARE_MIN = 0.8
 PATIENCE_S = 600
+#: A write that a replica has missed may arrive only when its epoch has ended. The default is longer than the patience.
+EPOCH_MS = 60_000
 CGROUPS = Path("/sys/fs/cgroup")
 
 
@@ -45,87 +52,75 @@ class Cgroup:
         for file, value in limits.items():
             (self.path / file).write_text(str(value))
 
-    def command(self, words: list[str]) -> list[str]:
-        return ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(self.path / "cgroup.procs"), *words]
+    def wrapper(self) -> list[str]:
+        return ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(self.path / "cgroup.procs")]
 
 
-class Node:
-    """A running node, and what has been seen of it."""
-
-    def __init__(self, number: int, command: list[str], home: Path, limit: int, stack: contextlib.ExitStack) -> None:
-        self.name, self.folder, self.log = f"node {number + 1}", home / str(number), home / f"{number}.log"
-        self.cluster_address, self.http_address, self.peer_address = (
-            f"127.0.0.1:{FIRST_PORT + number + port - 6379}" for port in (7101, 8101, 9101)
-        )
-        words = [*command, "--port", str(FIRST_PORT + number), "--bind", "127.0.0.1", "--dir", str(self.folder)]
-        cgroup = Cgroup(f"mds-memory-{os.getpid()}-{number}", limit, stack)
-        with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(cgroup.command(words), stdout=log, stderr=log)
-        stack.callback(self.process.wait)
-        stack.callback(self.process.kill)
-        self.tables_seen: set[Path] = set()
-
-    def says(self, words: str) -> bool:
-        return words in self.log.read_text()
-
-    def compacted_tables(self) -> int:
-        """The engine's tables that were there at an earlier call, and are gone."""
-        tables: set[Path] = set()
-        for folder, _, files in os.walk(self.folder / "engine"):
-            tables.update(Path(folder, file) for file in files if folder.endswith("/tables"))
-        self.tables_seen |= tables
-        return len(self.tables_seen - tables)
-
-    def peak_mib(self) -> int:
-        lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
-        return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) // 1024
+def peak_mib(node: Node) -> int:
+    lines = Path(f"/proc/{node.process.pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) // 1024
 
 
 class Run:
-    def __init__(self, binary: str, home: Path, limit_bytes: int, stack: contextlib.ExitStack) -> None:
+    def __init__(self, binary: Path, home: Path, limit_bytes: int, stack: contextlib.ExitStack) -> None:
         self.binary, self.home, self.limit_bytes, self.stack = binary, home, limit_bytes, stack
-        self.token = self.cli("token", "--new").strip()
+        self.token = subprocess.check_output([binary, "token", "--new"], text=True).strip()
         self.nodes: list[Node] = []
-
-    def cli(self, *words: str) -> str:
-        ended = subprocess.run([self.binary, *words], capture_output=True, text=True, check=False)
-        if ended.returncode:
-            sys.exit(f"{' '.join(words)}: {ended.stdout}{ended.stderr}")
-        return ended.stdout
+        self.tables_seen: dict[Node, set[Path]] = {}
 
     def add_node(self) -> Node:
-        join = ["--join", self.nodes[0].peer_address] if self.nodes else []
-        command = [self.binary, "start", "--token", self.token, *join]
-        self.nodes.append(Node(len(self.nodes), command, self.home, self.limit_bytes, self.stack))
-        return self.nodes[-1]
+        port = FIRST_PORT + len(self.nodes)
+        cgroup = Cgroup(f"mds-memory-{os.getpid()}-{port}", self.limit_bytes, self.stack)
+        options = ["--token", self.token, "--epoch-interval-ms", str(EPOCH_MS)]
+        options += ["--join", self.nodes[0].peer_address] if self.nodes else []
+        node = Node(self.binary, self.home, port, options, self.stack, password=None, start_now=False)
+        node.wrapper = cgroup.wrapper()
+        node.start()
+        self.nodes.append(node)
+        return node
+
+    def compacted_tables(self, node: Node) -> int:
+        """The engine's tables that were there at an earlier call, and are gone."""
+        tables: set[Path] = set()
+        for folder, _, files in os.walk(node.directory / "engine"):
+            tables.update(Path(folder, file) for file in files if folder.endswith("/tables"))
+        self.tables_seen.setdefault(node, set()).update(tables)
+        return len(self.tables_seen[node] - tables)
 
     def wait(self, what: str, holds: Callable[[], bool]) -> None:
-        began = time.monotonic()
-        while True:
+        def holds_with_all_nodes() -> bool:
             is_done = holds()
             for node in self.nodes:
-                node.compacted_tables()
-                if node.process.poll() is not None:
-                    sys.exit(f"{node.name} ended with {node.process.returncode}:\n{node.log.read_text()[-2000:]}")
-            if is_done:
-                break
-            if time.monotonic() > began + PATIENCE_S:
-                sys.exit(f"not within {PATIENCE_S} s: {what}")
-            time.sleep(0.5)
-        peaks = ", ".join(str(node.peak_mib()) for node in self.nodes)
+                self.compacted_tables(node)
+                node.check_running()
+            return is_done
+
+        began = time.monotonic()
+        wait(what, holds_with_all_nodes, pause_s=0.5, patience_s=PATIENCE_S)
+        peaks = ", ".join(str(peak_mib(node)) for node in self.nodes)
         print(f"{what} ({time.monotonic() - began:.0f} s); peak resident MiB: {peaks}", flush=True)
 
     def write_all(self, what: str, seed: int) -> bool:
         """Writes every key, with all kinds of values at the same time. Returns whether no write failed."""
-        targets = ",".join(node.cluster_address for node in self.nodes[:3])
+        targets = ",".join(f"127.0.0.1:{node.cluster_port}" for node in self.nodes[:3])
         loads = []
         for prefix, keys, value_bytes, connections, pipeline in DATA:
             words = f"--key-prefix {prefix} --keys {keys} --value-bytes {value_bytes} -c {connections} -P {pipeline}"
-            command = [self.binary, "bench", "--target", targets, "--only-load", "--seed", str(seed), *words.split()]
-            loads.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+            command = ["bench", "--target", targets, "--only-load", "--seed", str(seed), *words.split()]
+            loads.append(subprocess.Popen([self.binary, *command], stdout=subprocess.DEVNULL))
             self.stack.callback(loads[-1].kill)
         self.wait(what, lambda: all(load.poll() is not None for load in loads))
         return not any(load.returncode for load in loads)
+
+    def has_its_share(self, new: Node) -> bool:
+        """Whether the ring change is over, the new node has copied its part, and the others have dropped theirs."""
+        metrics = {node: node.metrics() for node in self.nodes}
+        held = {node: it["partitions state=held"] for node, it in metrics.items()}
+        return (
+            all(it["transition_stage stage=stable"] for it in metrics.values())
+            and sum(held.values()) == PARTITIONS * COPIES
+            and metrics[new]["copied_partitions"] >= held[new] >= SHARE_MIN * PARTITIONS * COPIES / len(self.nodes)
+        )
 
     def check(self) -> None:
         first = self.add_node()
@@ -138,11 +133,10 @@ class Run:
         fourth = self.add_node()
         # With a saturated disk, nodes may refuse writes. The load generator prints how many.
         self.write_all("the keys are overwritten while a node joins", seed=2)
-        self.wait("the fourth node has its share", lambda: fourth.says("4 nodes, 3 copies"))
-        digest = [self.binary, "digest", "--json", "--node", first.http_address]
-        self.wait("all replicas are equal", lambda: not subprocess.run(digest, capture_output=True).returncode)
-        records = json.loads(self.cli(*digest[1:]))["records"]
-        compacted = [node.compacted_tables() for node in self.nodes]
+        self.wait("the fourth node has its share", lambda: self.has_its_share(fourth))
+        self.wait("all replicas are equal", lambda: first.run("digest", "--json").returncode == 0)
+        records = json.loads(first.cli("digest", "--json"))["records"]
+        compacted = [self.compacted_tables(node) for node in self.nodes]
         print(f"{records} records; tables replaced by compaction: {compacted}")
         if records != sum(keys for _, keys, *_ in DATA) or not all(compacted):
             sys.exit("records are missing, or a node has not compacted")
@@ -155,7 +149,7 @@ def main() -> None:
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory(prefix="mds-memory-") as home, contextlib.ExitStack() as stack:
-        Run(str(options.binary.resolve()), Path(home), options.limit_mib << 20, stack).check()
+        Run(options.binary.resolve(), Path(home), options.limit_mib << 20, stack).check()
 
 
 if __name__ == "__main__":

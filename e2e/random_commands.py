@@ -25,6 +25,8 @@ WORDS = {
     "wait": ["0.002", "0.002", "-1", "x"],
 }
 WRONG = ["x", "", "-1", "0", "2", "1.5", "nan", "99999999999999999999", "NX", "COUNT", "LIMIT", "WITHSCORES"]
+HYPERLOGLOGS = ["p1", "p2"]
+KEY_NAMES = sorted({*WORDS["any"], "lex", "g", "idem", *HYPERLOGLOGS})
 
 
 @dataclass
@@ -52,3 +54,22 @@ def draw(template: str, lot: random.Random) -> Command:
         place = lot.randint(1, len(words))
         words[place : place + lot.randint(0, 1)] = lot.sample(WRONG, lot.randint(0, 1))
     return Command(words, "~" in template[:2])
+
+
+def resize(lot: random.Random) -> list[str]:
+    """A command that takes a value across the sizes at which it gets or loses pages."""
+    members = [f"member-{number}" for number in lot.sample(range(1500), lot.choice([40, 300, 700]))]
+    pairs = [word for member in members for word in (member.removeprefix("member-"), member)]
+    return lot.choice(
+        [
+            ["HSET", "h1", *pairs],
+            ["HDEL", "h1", *pairs[::2]],
+            ["SADD", "s1", *members],
+            ["SREM", "s1", *members],
+            ["ZADD", "z1", *pairs],
+            ["ZREMRANGEBYRANK", "z1", "3", "-3"],
+            ["RPUSH", "l1", *members],
+            ["LTRIM", "l1", "2", "20"],
+            ["SETRANGE", "k2", str(lot.randrange(200_000)), "far"],
+        ]
+    )

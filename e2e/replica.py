@@ -28,9 +28,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from differential import KEY_NAMES, resize
-from harness import PASSWORD, Client, Node, ReplyError, start_cluster, wait
-from random_commands import draw, templates_for
+from harness import Client, Node, ReplyError, start_cluster, wait
+from random_commands import KEY_NAMES, draw, resize, templates_for
+from redis_server import start_replica
 
 DATABASES = (0, 7, 15)
 #: Only Redis 8.8 can hold what these leave in a stream, and only after a new copy.
@@ -38,24 +38,6 @@ NEW_STREAMS = ("IDMP", "XNACK", "XCFGSET")
 #: These give hash fields an expiry.
 FIELD_EXPIRY = ("HEXPIRE", "HPEXPIRE", "HSETEX", "HGETEX")
 LIBRARY = "#!lua name=library\nredis.register_function('f{0}', function() return {0} end)"
-
-
-def start_replica(server: str, port: int, master: Node, options: list[str], stack: contextlib.ExitStack) -> Client:
-    home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    log = home / "log"
-    command = [server, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", str(home)]
-    command += ["--logfile", str(log), "--masterauth", PASSWORD, "--replicaof", "127.0.0.1", str(master.port)]
-    process = stack.enter_context(subprocess.Popen([*command, *options]))
-    stack.callback(process.kill)
-    wait("the replica starts", lambda: "Ready to accept connections" in log.read_text())
-    replica = Client(port, login=())
-    wait("the link is up", lambda: info(replica, "replication")["master_link_status"] == "up")
-    return replica
-
-
-def info(client: Client, section: str) -> dict[str, str]:
-    lines = client.pipeline([("INFO", section)])[0].split()
-    return dict(line.split(":", 1) for line in lines if ":" in line)
 
 
 def read_key(client: Client, key: str, has_field_expiry: bool) -> Any:
@@ -97,7 +79,7 @@ class Trial:
         self.replica = replica
         self.url = f"redis://127.0.0.1:{options.port - 1}"
         self.lot = random.Random(options.seed)
-        server = info(replica, "server")
+        server = replica.info("server")
         valkey_version = int(server.get("valkey_version", "0").split(".")[0])
         self.has_field_expiry = valkey_version >= 9 or server["redis_version"].startswith("8")
         left_out = NEW_STREAMS if self.has_field_expiry else NEW_STREAMS + FIELD_EXPIRY
@@ -125,8 +107,8 @@ class Trial:
         with contextlib.closing(Client(self.lot.choice(self.nodes).port)) as client:
 
             def are_offsets_equal() -> bool:
-                offset = info(client, "replication")["master_repl_offset"]
-                return offset == info(self.replica, "replication")["slave_repl_offset"]
+                offset = client.info("replication")["master_repl_offset"]
+                return offset == self.replica.info("replication")["slave_repl_offset"]
 
             wait("the offsets are equal", are_offsets_equal, pause_s=0.01)
             for database, key in itertools.product(DATABASES, KEY_NAMES):
@@ -147,7 +129,7 @@ class Trial:
             victim.stop()
             kills += 1
             self.write(2)
-            victim.process = victim.spawn()
+            victim.start()
             self.write(1)
             victim.await_write()
             self.compare()
@@ -191,7 +173,7 @@ def notice_a_dropped_transaction(options: argparse.Namespace, node: Node) -> Non
     with contextlib.ExitStack() as stack:
         start_replica(options.server, options.port - 1, node, ["--rename-command", "SELECT", ""], stack)
         client = stack.enter_context(contextlib.closing(Client(node.port)))
-        wait("the link is online", lambda: "state=online" in info(client, "replication")["slave0"])
+        wait("the link is online", lambda: "state=online" in client.info("replication")["slave0"])
         client.pipeline([("SADD", "dropped", "member")])
         wait("the node notices the dropped transaction", lambda: "dropped a transaction" in node.log.read_text())
 
@@ -214,12 +196,12 @@ def keep_the_last_copy(options: argparse.Namespace, stack: contextlib.ExitStack)
         replica.pipeline([("REPLICAOF", "NO", "ONE"), ("REPLICAOF", "127.0.0.1", node.port)])
 
     dump = Path(replica.pipeline([("CONFIG", "GET", "dir")])[0][1], "dump.rdb")
-    if info(replica, "replication")["master_replid"].encode() not in dump.read_bytes():
+    if replica.info("replication")["master_replid"].encode() not in dump.read_bytes():
         sys.exit("FAILED: the replica would forget its replication ID at a restart")
     node.cli("backup", "create", str(home / "backup"))
     node.stop()
     shutil.copytree(node.directory, home / "older")
-    node.process = node.spawn()
+    node.start()
     replicate("after the crash")
     node.cli("backup", "restore", str(home / "backup"), "--replace", "--no-undo")
     expect_refusal("before a restore", "after the crash")
@@ -229,7 +211,7 @@ def keep_the_last_copy(options: argparse.Namespace, stack: contextlib.ExitStack)
         node.stop()
         shutil.rmtree(node.directory)
         (home / directory).rename(node.directory)
-        node.process = node.spawn()
+        node.start()
         expect_refusal(words, directory)
 
 

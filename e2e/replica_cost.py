@@ -19,7 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import PASSWORD, Client, Command, Node, start_cluster, wait
-from replica import info, start_replica
+from redis_server import start_replica
 
 TURNS = 7
 JOB = "j" * 200
@@ -39,11 +39,11 @@ def fill(client: Client, command: Command, element: Callable[[int], Command], co
 
 def follow(replica: Client, port: int) -> None:
     replica.pipeline([("REPLICAOF", "127.0.0.1", port)])
-    wait("the link is up", lambda: info(replica, "replication")["master_link_status"] == "up")
+    wait("the link is up", lambda: replica.info("replication")["master_link_status"] == "up")
 
 
 def offset(master: Client) -> int:
-    return int(info(master, "replication")["master_repl_offset"])
+    return int(master.info("replication")["master_repl_offset"])
 
 
 def benchmark(node: Node) -> list[str]:
@@ -73,7 +73,7 @@ def stream_bytes(master: Client, replica: Client, port: int) -> list[int]:
     fill(master, ("RPUSH", "queue"), lambda number: [f"old{number}{JOB}"], 10_000)
     fill(master, ("HSET", "long"), lambda number: [f"field{number}", number], 100_000)
     follow(replica, port)
-    wait("the replica is online", lambda: "state=online" in info(master, "replication")["slave0"])
+    wait("the replica is online", lambda: "state=online" in master.info("replication")["slave0"])
     sizes = []
     for operation in WORKLOADS.values():
         before = offset(master)

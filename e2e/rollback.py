@@ -13,24 +13,32 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import json
-import os
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from pathlib import Path
 
-from upgrade import NODES, Client, Connection, Node, found_wrong, settled, wait_for
+from harness import (
+    OFFER_S,
+    SETTLE_S,
+    Command,
+    Node,
+    await_settled,
+    feature_levels,
+    init_and_get_level,
+    newest_level,
+    seeded_nodes,
+    wait,
+)
+from writers import TIMEOUT_S, KeyWriter, found_wrong, repeating, report
 
-LEVEL = "mydatastore_feature_level"
+FIRST_PORT = 17100
+NODES = 3
 SETTING = "MYDATASTORE_FEATURE_LEVEL_MAX"
-CLIENTS = 3
+WRITERS = 3
 #: Elements that each step adds to each collection: enough for pages.
 ELEMENTS = 500
-#: Members repeat their offer of a level every five seconds: after this long it would have risen.
-OFFER_S = 6.0
 
 
 def element(number: int) -> str:
@@ -39,7 +47,7 @@ def element(number: int) -> str:
 
 def write_step(node: Node, step: int) -> None:
     """Adds to a collection of each type, and counts that in a transaction on two keys."""
-    connection = Connection(node.resp_port)
+    connection = node.connect(node.cluster_port, timeout_s=TIMEOUT_S)
     numbers = range(step * ELEMENTS, (step + 1) * ELEMENTS)
     connection.call("RPUSH", "list", *map(element, numbers))
     connection.call("SADD", "set", *map(element, numbers))
@@ -56,102 +64,76 @@ def write_step(node: Node, step: int) -> None:
 def wrong_after(node: Node, steps: int) -> list[str]:
     """What does not read as so many steps have left it."""
     count = steps * ELEMENTS
-    expected = [((length, key), str(count)) for length, key in (("LLEN", "list"), ("SCARD", "set"), ("HLEN", "hash"))]
-    reads: list[tuple[tuple[str, ...], str]] = [*expected, (("ZCARD", "zset"), str(count))]
-    reads += [(words, str(steps)) for words in (("XLEN", "stream"), ("GET", "{steps}a"), ("GET", "{steps}b"))]
+    expected = [((length, key), count) for length, key in (("LLEN", "list"), ("SCARD", "set"), ("HLEN", "hash"))]
+    reads: list[tuple[Command, str | int]] = [*expected, (("ZCARD", "zset"), count), (("XLEN", "stream"), steps)]
+    reads += [(words, str(steps)) for words in (("GET", "{steps}a"), ("GET", "{steps}b"))]
     for number in range(0, count, ELEMENTS // 10):
         reads += [
             (("LINDEX", "list", str(number)), element(number)),
-            (("SISMEMBER", "set", element(number)), "1"),
+            (("SISMEMBER", "set", element(number)), 1),
             (("HGET", "hash", str(number)), element(number)),
             (("ZSCORE", "zset", element(number)), str(number)),
         ]
-    reads += [(("EXPIRETIME", f"expiring-{step}"), "4102444800") for step in range(steps)]
+    reads += [(("EXPIRETIME", f"expiring-{step}"), 4102444800) for step in range(steps)]
     reads += [(("AUTH", f"user-{step}", "secret"), "OK") for step in range(steps)]
-    with contextlib.closing(Connection(node.resp_port)) as connection:
+    with contextlib.closing(node.connect(node.cluster_port, timeout_s=TIMEOUT_S)) as connection:
         found = [(words, connection.call(*words), reply) for words, reply in reads]
-    return [f"{words} is {read} at node-{node.number}, not {reply}" for words, read, reply in found if read != reply]
+    return [f"{words} is {read} at {node.name}, not {reply}" for words, read, reply in found if read != reply]
 
 
 def command(binary: Path, node: Node, *words: str) -> None:
-    address = f"127.0.0.1:{node.http_port}"
-    subprocess.run([str(binary), *words, "--node", address], check=True, stdout=subprocess.DEVNULL)
+    """Runs the command line of a version that the node may not have."""
+    subprocess.run([binary, *words, "--node", node.http_address], check=True, stdout=subprocess.DEVNULL)
+
+
+def switch(node: Node, binary: Path) -> None:
+    node.shut_down()
+    node.binary = binary
+    node.start()
 
 
 def roll(nodes: list[Node], binary: Path, command_line: Path) -> None:
     """Restarts one node after the other."""
     for node in nodes:
-        node.stop()
-        node.start(binary)
+        switch(node, binary)
         command(command_line, node, "status", "--wait", "--timeout", "2m")
-        wait_for(f"node-{node.number} is back and has all writes", lambda: settled(nodes))
+        await_settled(f"{node.name} is back and has all writes", nodes)
 
 
-def levels(nodes: list[Node]) -> set[int]:
-    return {int(node.metric(LEVEL)) for node in nodes}
-
-
-def create(nodes: list[Node], binary: Path) -> int:
-    """Creates a cluster, and returns its feature level."""
-    for node in nodes:
-        node.start(binary)
-    command(binary, nodes[0], "init", "--nodes", str(NODES), "--wait-s", "30")
-    wait_for("all nodes serve", lambda: settled(nodes))
-    time.sleep(OFFER_S)
-    (level,) = levels(nodes)
-    return level
-
-
-def level_of(binary: Path) -> int:
-    with tempfile.TemporaryDirectory(prefix="rollback-") as directory:
-        nodes = [Node(number, Path(directory)) for number in range(NODES)]
-        try:
-            return create(nodes, binary)
-        finally:
-            for node in nodes:
-                node.stop()
-
-
-def try_all(nodes: list[Node], old: Path, new: Path, load_s: float, is_over: threading.Event) -> list[str]:
-    """What has gone wrong."""
-    newest = level_of(new)
-    held = create(nodes, old)
-    clients = [Client(number, is_over) for number in range(CLIENTS)]
-    for client in clients:
-        client.start()
-    write_step(nodes[0], 0)
+def try_all(nodes: list[Node], old: Path, new: Path, load_s: float) -> None:
+    newest = newest_level(new, FIRST_PORT)
+    held = init_and_get_level(nodes)
+    writers = [KeyWriter(number, nodes) for number in range(WRITERS)]
     failures: list[str] = []
-    command(new, nodes[0], "level", "hold")
     steps = [("upgraded", new), ("rolled back", old), ("upgraded again", new), ("released", None)]
-    for step, (what, binary) in enumerate(steps, start=1):
-        if binary is not None:
-            roll(nodes, binary, command_line=new)
-        else:
-            command(new, nodes[0], "level", "release")
-            wait_for("the level is that of NEW", lambda: levels(nodes) == {newest})
-        write_step(nodes[step % NODES], step)
-        time.sleep(max(load_s, OFFER_S))
-        if binary is not None and levels(nodes) != {held}:
-            failures.append(f"{what}: the level is {levels(nodes)}, not {held}")
-        failures += [f"{what}: {wrong}" for node in nodes for wrong in wrong_after(node, step + 1)]
-        print(f"{what}: feature level {max(levels(nodes))}", flush=True)
-    is_over.set()
-    for client in clients:
-        client.join()
-    failures += found_wrong(nodes, clients)
+    with repeating(*(writer.take_turn for writer in writers)):
+        write_step(nodes[0], 0)
+        command(new, nodes[0], "level", "hold")
+        for step, (what, binary) in enumerate(steps, start=1):
+            if binary is not None:
+                roll(nodes, binary, command_line=new)
+            else:
+                command(new, nodes[0], "level", "release")
+                wait("the level is that of NEW", lambda: feature_levels(nodes) == {newest}, patience_s=SETTLE_S)
+            write_step(nodes[step % NODES], step)
+            time.sleep(max(load_s, OFFER_S))
+            if binary is not None and feature_levels(nodes) != {held}:
+                failures.append(f"{what}: the level is {feature_levels(nodes)}, not {held}")
+            failures += [f"{what}: {wrong}" for node in nodes for wrong in wrong_after(node, step + 1)]
+            print(f"{what}: feature level {max(feature_levels(nodes))}", flush=True)
+    failures += found_wrong(nodes, writers)
 
     if newest > held:
         # Now it is too late: OLD does not serve, and leaves the directory to NEW, with the setting or without.
         late = nodes[0]
-        late.stop()
-        late.start(old)
-        wait_for("OLD is refused", lambda: late.process is not None and late.process.poll() is not None)
-        os.environ[SETTING] = str(held)
-        late.start(new)
-        wait_for("NEW serves again", lambda: settled(nodes))
+        switch(late, old)
+        wait("OLD is refused", lambda: late.process.poll() is not None, patience_s=SETTLE_S)
+        late.environment[SETTING] = str(held)
+        late.binary = new
+        late.start()
+        await_settled("NEW serves again", nodes)
         failures += wrong_after(late, len(steps) + 1)
-    print(json.dumps({"requests": sum(client.requests for client in clients), "failed": len(failures)}))
-    return failures
+    report(writers, failures)
 
 
 def main() -> None:
@@ -160,23 +142,14 @@ def main() -> None:
     parser.add_argument("new", type=Path, help="the one that they are upgraded to")
     parser.add_argument("--seconds", type=float, default=8, help="load after each step (default: 8)")
     options = parser.parse_args()
-    is_over = threading.Event()
-    with tempfile.TemporaryDirectory(prefix="rollback-") as directory:
-        nodes = [Node(number, Path(directory)) for number in range(NODES)]
+    with tempfile.TemporaryDirectory(prefix="rollback-") as home, contextlib.ExitStack() as stack:
+        nodes = seeded_nodes(options.old, Path(home), FIRST_PORT, NODES, stack, has_databases=False)
         try:
-            failures = try_all(nodes, options.old, options.new, options.seconds, is_over)
+            try_all(nodes, options.old, options.new, options.seconds)
         except (SystemExit, Exception):
-            for log in sorted(Path(directory).glob("*.log")):
+            for log in sorted(Path(home).glob("*.log")):
                 print(log.name, *log.read_text().splitlines()[-10:], sep="\n  ", file=sys.stderr)
             raise
-        finally:
-            is_over.set()
-            for node in nodes:
-                if node.process is not None:
-                    node.process.kill()
-                    node.process.wait()
-    if failures:
-        sys.exit("\n".join(failures[:20]))
 
 
 if __name__ == "__main__":

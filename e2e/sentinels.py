@@ -37,7 +37,7 @@ def blocks_of(heading: str) -> list[str]:
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
 
 
-class Server:
+class RedisHost:
     """A host with the packages of Redis and MyDataStore."""
 
     def __init__(self, host: Host) -> None:
@@ -91,7 +91,7 @@ class Server:
                     output += self.host.run(command.replace(" -g mydatastore", "").replace("redis-cli", "redis-cli -e"))
         return output
 
-    def copy_from(self, first: Server, block: str) -> None:
+    def copy_from(self, first: RedisHost, block: str) -> None:
         archive, _, remote = block.partition("\n")
         for name in re.findall(r"/etc/\S+", archive):
             self.append(name, first.path(name).read_text().replace(str(first.host.root), str(self.host.root)))
@@ -99,7 +99,7 @@ class Server:
 
     def ask(self, port: int, *words: str) -> Any:
         with contextlib.closing(Client(port, host=ADDRESSES[self.host.name])) as client:
-            return client.pipeline([words])[0]
+            return client.call(*words)
 
     def await_sentinel(self, master_port: int) -> None:
         expected = {"port": str(master_port), "flags": "master", "num-slaves": "2", "num-other-sentinels": "2"}
@@ -111,7 +111,7 @@ class Server:
         wait(f"the Sentinel on {self.host.name} knows all servers", knows_all)
 
 
-def move_in(servers: list[Server], jobs: Application) -> None:
+def move_in(servers: list[RedisHost], jobs: Application) -> None:
     _, beside, follow, cut_over, options, copy, _, status = blocks_of("From a running Redis to three hosts")
     stop_sentinel, stop_replica = blocks_of("With replicas and Sentinels")
     first, *others = servers
@@ -139,7 +139,7 @@ def move_in(servers: list[Server], jobs: Application) -> None:
     jobs.await_progress("on three nodes")
 
 
-def move_out(servers: list[Server], jobs: Application) -> None:
+def move_out(servers: list[RedisHost], jobs: Application) -> None:
     settings, follow, handover, start_sentinel, start_replica, _ = blocks_of("The way back")
     first, *others = servers
     first.append("/etc/redis/redis.conf", settings.replace("PASSWORD", PASSWORD))
@@ -163,7 +163,7 @@ def main() -> None:
     parser.add_argument("binary", type=Path)
     with network(parser.parse_args().binary) as (app, hosts):
         os.environ.update(DB1_IP=ADDRESSES["db1"], JOBS_SENTINELS=",".join(host.name for host in hosts))
-        servers = [Server(host) for host in hosts]
+        servers = [RedisHost(host) for host in hosts]
         for service in ("redis-server", "redis-sentinel"):
             for server in servers:
                 server.start(service)

@@ -101,7 +101,7 @@ def main() -> None:
             check(node, batches)
         shutil.rmtree(backups)
         with new_node(binary, home) as node:
-            measure("`import`", node, "import", dump, "--replace")
+            measure("`import`", node, "import", dump, "--replace", "--no-undo")
             check(node, batches)
 
 

@@ -12,6 +12,9 @@ time of the last period may be 1.3 times those of the first. No request may fail
 may never warn. A run of fewer than 10,000 epochs only prints memory and times: its caches are still filling, and its
 times are too short to compare.
 
+In the first five minutes after a start, memory grows by about 40 MiB. That is the engine's block cache of 32 MiB, which
+keeps the blocks of deleted tables until it is full. Memory is compared fairly only if a period is longer than that.
+
 Short epochs add one error that a real cluster does not have: replicas refuse a plain write that has been in flight for
 a whole epoch. Such a write is sent once more, and counted.
 

@@ -30,6 +30,7 @@ from __future__ import annotations
 import argparse
 import collections
 import contextlib
+import functools
 import itertools
 import json
 import os
@@ -42,22 +43,33 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.request
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import upgrade
-from upgrade import FIRST_PORT, NODES, AnsweredError, settled, wait_for
-
-Command = tuple[object, ...]
+from harness import (
+    SETTLE_S,
+    Client,
+    Command,
+    ReplyError,
+    await_settled,
+    feature_levels,
+    init_cluster,
+    seeded_nodes,
+    wait,
+)
+from redis_server import RedisServer
 
 FAR_MS = 4_102_444_800_000
 LIBRARY = "#!lua name=greetings\nredis.register_function('hello', function() return 'hello' end)"
 QUEUES = Path(__file__).resolve().parent / "clients" / "queues"
+FIRST_PORT = 17100
 PORTS = itertools.count(FIRST_PORT + 100)
 PATIENCE_S = 120.0
 MISSED: list[str] = []
+
+wait_for = functools.partial(wait, pause_s=0.05, patience_s=SETTLE_S)
+wait_long = functools.partial(wait, pause_s=0.05, patience_s=PATIENCE_S)
 
 
 def report(name: str, figure: float, limit: float) -> None:
@@ -70,107 +82,29 @@ def stop(process: subprocess.Popen[Any], how: signal.Signals = signal.SIGKILL) -
     return process.wait(PATIENCE_S)
 
 
-class Client:
-    """A connection that pipelines, and takes any bytes."""
-
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S)
-        self.input = self.socket.makefile("rb")
-
-    def reply(self) -> Any:
-        line = self.input.readline()
-        if not line.endswith(b"\r\n"):
-            raise ConnectionError("closed")
-        kind, rest = line[:1], line[1:-2].decode()
-        if kind == b"-":
-            raise AnsweredError(rest)
-        if kind == b"+":
-            return rest
-        if kind == b":" or rest == "-1":
-            return int(rest) if kind == b":" else None
-        if kind == b"$":
-            return self.input.read(int(rest) + 2)[:-2].decode("latin-1")
-        return [self.reply() for _ in range(int(rest))]
-
-    def pipeline(self, commands: Iterable[Command]) -> list[Any]:
-        replies: list[Any] = []
-        rest = iter(commands)
-        while batch := list(itertools.islice(rest, 1000)):
-            parts = []
-            for command in batch:
-                words = [word if isinstance(word, bytes) else str(word).encode() for word in command]
-                parts += [b"*%d\r\n" % len(words), *(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)]
-            self.socket.sendall(b"".join(parts))
-            replies += [self.reply() for _ in batch]
-        return replies
-
-    def call(self, *words: object) -> Any:
-        return self.pipeline([words])[0]
-
-    def error_of(self, *words: object) -> str:
-        try:
-            self.call(*words)
-        except AnsweredError as error:
-            return str(error)
-        return ""
-
-
-class Node(upgrade.Node):
-    def arguments(self) -> list[str]:
-        return ["--single-listen", f"127.0.0.1:{self.resp_port + 30}"]
-
-
-class Server:
-    """A Redis or Valkey in a directory of its own."""
-
-    def __init__(self, binary: Path, home: Path, *options: str, dump: Path | None = None) -> None:
-        self.port = next(PORTS)
-        self.url = f"redis://127.0.0.1:{self.port}"
-        self.home = home / f"server-{self.port}"
-        self.home.mkdir()
-        if dump is not None:
-            dump.rename(self.home / "dump.rdb")
-        version = subprocess.check_output([binary, "--version"], text=True)
-        self.is_valkey = version.startswith("Valkey")
-        self.major = int(version.split("v=")[1].split(".")[0])
-        command = [str(binary), "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(self.home)]
-        command += ["--save", "", "--logfile", "log", "--repl-diskless-sync-delay", "0", *options]
-        self.command = command + ["--enable-debug-command", "yes"] * (self.major >= 7)
-        self.start()
-
-    def start(self) -> None:
-        self.process = subprocess.Popen(self.command)
-        wait_for(f"{self.command[0]} serves", self.connect)
-
-    def connect(self) -> bool:
-        assert self.process.poll() is None, (self.home / "log").read_text()
-        with contextlib.suppress(OSError):
-            self.client = Client(self.port)
-            return not self.client.error_of("PING")
-        return False
+def transact(client: Client, *commands: Command) -> None:
+    results = client.pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+    assert not any(isinstance(result, ReplyError) for result in results), results
 
 
 class Lab:
     """The nodes, and the processes of one check."""
 
-    def __init__(self, binary: Path, home: Path) -> None:
-        self.binary, self.home = binary, home
-        self.nodes = [Node(number, home) for number in range(NODES)]
-        self.redis = Path()
-        self.keys = 0
-        self.started: list[subprocess.Popen[Any]] = []
+    def __init__(self, binary: Path, redis: Path, home: Path, keys: int, stack: contextlib.ExitStack) -> None:
+        self.binary = binary
+        self.redis = redis
+        self.home = home
+        self.keys = keys
+        self.nodes = seeded_nodes(binary, home, FIRST_PORT, count=3, stack=stack)
+        #: Closing it kills the servers and commands that the check has started.
+        self.started = stack.enter_context(contextlib.ExitStack())
 
     def form(self, partitions: int) -> None:
-        for node in self.nodes:
-            node.start(self.binary)
-        init = [str(self.binary), "init", "--nodes", str(NODES), "--partitions", str(partitions), "--wait-s", "30"]
-        subprocess.run([*init, "--node", f"127.0.0.1:{self.nodes[0].http_port}"], check=True, capture_output=True)
-        wait_for("all nodes serve", lambda: settled(list(self.nodes)))
-        wait_for("the level is in force", lambda: all(it.metric("mydatastore_feature_level") for it in self.nodes))
+        init_cluster(self.nodes, "--partitions", str(partitions))
+        wait_for("the level is in force", lambda: min(feature_levels(self.nodes)) > 0)
 
     def command(self, *words: object) -> list[str]:
-        nodes = ",".join(f"127.0.0.1:{node.http_port}" for node in self.nodes)
-        return [str(self.binary), *map(str, words), "--node", nodes]
+        return [str(self.binary), *map(str, words), "--node", ",".join(node.http_address for node in self.nodes)]
 
     def run(self, *words: object, codes: tuple[int, ...] = (0,)) -> str:
         done = subprocess.run(self.command(*words), cwd=self.home, capture_output=True, text=True, timeout=600)
@@ -179,33 +113,33 @@ class Lab:
 
     def start(self, *words: object) -> subprocess.Popen[bytes]:
         with open(self.home / "import.log", "ab") as log:
-            self.started.append(subprocess.Popen(self.command(*words), cwd=self.home, stdout=log, stderr=log))
-        return self.started[-1]
+            process = subprocess.Popen(self.command(*words), cwd=self.home, stdout=log, stderr=log)
+        self.started.callback(stop, process)
+        return process
 
-    def server(self, *options: str, dump: Path | None = None) -> Server:
-        server = Server(self.redis, self.home, *options, dump=dump)
-        self.started.append(server.process)
+    def server(self, *options: str, dump: Path | None = None) -> RedisServer:
+        server = RedisServer(self.redis, next(PORTS), ["--repl-diskless-sync-delay", "0", *options], self.started)
+        if server.major >= 7:
+            server.options += ["--enable-debug-command", "yes"]
+        if dump is not None:
+            dump.rename(server.directory / "dump.rdb")
+        server.start()
         return server
 
-    def restart(self, server: Server) -> None:
-        stop(server.process)
-        server.start()
-        self.started.append(server.process)
-
     def client(self, database: int = 0) -> Client:
-        client = Client(self.nodes[0].resp_port + 30)
+        client = Client(self.nodes[0].port, login=(), timeout_s=PATIENCE_S)
         client.call("SELECT", database)
         return client
 
     def stage(self) -> str | None:
-        load = json.loads(self.nodes[0].fetch("/v1/load"))["load"]
+        load = self.nodes[0].get("/v1/load")["load"]
         return json.loads(load["note"])["stage"] if load else None
 
     def load_id(self) -> int:
-        load = json.loads(self.nodes[0].fetch("/v1/load"))["load"]
+        load = self.nodes[0].get("/v1/load")["load"]
         return int(load["id"]) if load else 0
 
-    def follow(self, server: Server, *options: object) -> subprocess.Popen[bytes]:
+    def follow(self, server: RedisServer, *options: object) -> subprocess.Popen[bytes]:
         before = self.load_id() if {"--scan", "--start-over"} & set(options) else None
         follower = self.start("import", server.url, "--follow", *options)
 
@@ -214,21 +148,21 @@ class Lab:
             # A command with --scan begins with a pass, also where another one has followed.
             return self.load_id() != before and self.stage() == "following"
 
-        wait_for("the import follows", is_following, PATIENCE_S)
+        wait_long("the import follows", is_following)
         return follower
 
-    def verify(self, server: Server, *options: object) -> int:
+    def verify(self, server: RedisServer, *options: object) -> int:
         report = json.loads(self.run("import", "verify", server.url, "--json", *options))
         assert report["equal"] > 0 and not report["left_out"]["count"], report
         return int(report["equal"])
 
-    def clean_up(self) -> None:
-        while self.started:
-            self.started[-1].kill()
-            self.started.pop().wait()
+
+def restart(server: RedisServer) -> None:
+    server.stop()
+    server.start()
 
 
-def fill(server: Server, length: int, string_mib: int, *, fields_expire: bool = True) -> None:
+def fill(server: RedisServer, length: int, string_mib: int, *, fields_expire: bool = True) -> None:
     """Short and long values of all types."""
     fields_expire &= server.major >= 8 + server.is_valkey
     numbers, noise = range(length), random.Random(1).randbytes
@@ -245,19 +179,19 @@ def fill(server: Server, length: int, string_mib: int, *, fields_expire: bool = 
         commands += [("XDEL", f"{name}:stream", "1-1")]
         commands += [("HPEXPIREAT", f"{name}:hash", FAR_MS, "FIELDS", 1, "f1")] * fields_expire
     commands += [("FUNCTION", "LOAD", LIBRARY)] * (server.major >= 7)
-    server.client.pipeline([*commands, ("SELECT", 15), ("SET", "key:1", "other"), ("SELECT", 0)])
+    server.client.in_batches([*commands, ("SELECT", 15), ("SET", "key:1", "other"), ("SELECT", 0)])
 
 
 def check_files(lab: Lab) -> None:
     source = lab.server("--appendonly", "yes")
     fill(source, 3000, 17)
     source.client.call("SAVE")
-    print(lab.run("import", source.home / "dump.rdb", "--replace").strip())
+    print(lab.run("import", source.directory / "dump.rdb", "--replace", "--no-undo").strip())
     count, digest = lab.verify(source), source.client.call("DEBUG", "DIGEST")
     assert count == source.client.call("DBSIZE") + 1
     assert source.major < 7 or lab.client().call("FCALL", "hello", 0) == "hello"
     lab.run("export", "out.jsonl", "--replace")
-    lab.run("import", "out.jsonl", "--replace")
+    lab.run("import", "out.jsonl", "--replace", "--no-undo")
     if source.major >= 7:
         print(lab.run("export", "out.rdb", "--for", "valkey" if source.is_valkey else "redis").strip())
         loaded, running = lab.server(dump=lab.home / "out.rdb"), lab.server()
@@ -272,20 +206,20 @@ def check_files(lab: Lab) -> None:
     write_some(source.client, random.Random(1), 500, has_databases=True)
     source.client.call("CONFIG", "SET", "appendfsync", "always")
     source.client.call("SET", "last", "write")
-    aof = source.home / ("appendonlydir" if source.major >= 7 else "appendonly.aof")
-    print(lab.run("import", aof, "--replace").strip())
+    aof = source.directory / ("appendonlydir" if source.major >= 7 else "appendonly.aof")
+    print(lab.run("import", aof, "--replace", "--no-undo").strip())
     lab.verify(source)
 
 
 def check_bad(lab: Lab) -> None:
     source = lab.server("--databases", "17")
     source.client.pipeline([("SET", "a", 1), ("SELECT", 16), ("SET", "b", 1), ("SAVE",)])
-    dump, cut = source.home / "dump.rdb", lab.home / "cut.rdb"
+    dump, cut = source.directory / "dump.rdb", lab.home / "cut.rdb"
     cut.write_bytes(dump.read_bytes()[:-12])
     lab.client().call("SET", "old", 1)
-    assert "cut.rdb: at byte" in lab.run("import", cut, "--replace", codes=(2,))
+    assert "cut.rdb: at byte" in lab.run("import", cut, "--replace", "--no-undo", codes=(2,))
     assert "--skip databases" in lab.run("import", dump, "--check", codes=(1,))
-    assert "key `b` of database 16" in lab.run("import", dump, "--replace", codes=(2,))
+    assert "key `b` of database 16" in lab.run("import", dump, "--replace", "--no-undo", codes=(2,))
     assert "database 0 has keys" in lab.run("import", dump, "--skip", "databases", codes=(2,))
     assert lab.client().call("KEYS", "*") == ["old"]
     follower = lab.follow(source, "--source-db", 0, "--db", 5)
@@ -299,29 +233,26 @@ def check_bad(lab: Lab) -> None:
 
 def check_resume(lab: Lab) -> None:
     source = lab.server()
-    source.client.pipeline(("RPUSH", f"list:{n % 7}", f"{n:0100}") for n in range(60_000))
+    source.client.in_batches(("RPUSH", f"list:{n % 7}", f"{n:0100}") for n in range(60_000))
     lab.run("import", source.url, "--check")
 
     def batches() -> float:
-        lines = lab.nodes[0].fetch("/metrics").splitlines()
+        lines = lab.nodes[0].fetch("/metrics").decode().splitlines()
         return sum(float(line.rsplit(" ", 1)[1]) for line in lines if "/v1/load/batches" in line)
 
     for victim in (None, lab.nodes[1]):
         before, command = batches(), lab.start("import", source.url)
-        wait_for("some batches are loaded", lambda: batches() >= before + 2, PATIENCE_S)  # noqa: B023
+        wait_long("some batches are loaded", lambda: batches() >= before + 2)  # noqa: B023
         if victim is None:
-            command.kill()
-            command.wait()
+            stop(command)
             assert lab.client().error_of("LLEN", "list:0").startswith("LOADING")
             continue
-        assert victim.process is not None
-        victim.process.kill()
-        victim.process.wait()
+        victim.stop()
         assert command.wait(PATIENCE_S) == 0, (lab.home / "import.log").read_text()
-        victim.start(lab.binary)
+        victim.start()
     assert "resuming" in (lab.home / "import.log").read_text()
     assert lab.verify(source) == 7
-    wait_for("the node is back", lambda: settled(list(lab.nodes)), PATIENCE_S)
+    await_settled("the node is back", lab.nodes, patience_s=PATIENCE_S)
 
 
 def write_some(client: Client, draw: random.Random, count: int, *, has_databases: bool) -> None:
@@ -353,12 +284,12 @@ def writing(port: int, *, has_databases: bool) -> Iterator[None]:
     ends: list[Exception] = []
 
     def write() -> None:
-        client, draw = Client(port), random.Random(2)
+        client, draw = Client(port, login=(), timeout_s=PATIENCE_S), random.Random(2)
         try:
             while True:
                 write_some(client, draw, 3, has_databases=has_databases)
                 time.sleep(0.1)
-        except (AnsweredError, OSError) as error:
+        except (ReplyError, OSError) as error:
             ends.append(error)
 
     writer = threading.Thread(target=write, daemon=True)
@@ -368,9 +299,9 @@ def writing(port: int, *, has_databases: bool) -> Iterator[None]:
     assert "NOREPLICAS" in str(ends), ends
 
 
-def syncs(server: Server) -> tuple[int, int]:
+def syncs(server: RedisServer) -> tuple[int, int]:
     """The full syncs that it has served, and the partial ones."""
-    stats = dict(line.split(":") for line in server.client.call("INFO", "stats").split() if ":" in line)
+    stats = server.client.info("stats")
     return int(stats["sync_full"]), int(stats["sync_partial_ok"])
 
 
@@ -378,26 +309,25 @@ def check_follow(lab: Lab) -> None:
     source = lab.server()
     fill(source, 300, 1)
     with writing(source.port, has_databases=True):
-        follower = lab.follow(source, "--replace")
+        follower = lab.follow(source, "--replace", "--no-undo")
         source.client.call("CLIENT", "KILL", "TYPE", "replica")
         wait_for("the link is back", lambda: syncs(source) == (1, 1))
-        follower.kill()
-        follower.wait()
+        stop(follower)
         follower = lab.follow(source)
         wait_for("the stream continues", lambda: syncs(source) == (1, 2))
         print(lab.run("import", "verify", source.url, codes=(0, 3)).strip())
-        follower.kill()
-        follower.wait()
+        stop(follower)
         source.client.pipeline([("DEL", "key:1"), ("SET", "overruns the backlog", "x" * (12 << 20))])
         source.client.pipeline([("DEL", "overruns the backlog")] + [("SET", "filler", "x" * 9000)] * 2000)
         first = lab.load_id()
-        lab.start("import", source.url, "--follow")
-        wait_for("the import starts over", lambda: lab.load_id() > first and lab.stage() == "following", PATIENCE_S)
+        follower = lab.start("import", source.url, "--follow")
+        wait_long("the import starts over", lambda: lab.load_id() > first and lab.stage() == "following")
         assert syncs(source)[0] >= 3
         source.client.call("SET", "large", "y" * (9 << 20))
-        assert "is still being written" in lab.run("import", "finish", source.url, codes=(2,))
-        print(lab.run("import", "finish", source.url, "--fence").strip())
-    assert lab.started[-1].wait(PATIENCE_S) == 0
+        assert "is still being written" in lab.run("import", "finish", source.url, "--no-fence", codes=(2,))
+        # The fence is the default.
+        print(lab.run("import", "finish", source.url).strip())
+    assert follower.wait(PATIENCE_S) == 0
     lab.verify(source)
 
 
@@ -406,36 +336,35 @@ def check_scan(lab: Lab) -> None:
     fill(source, 300, 1)
     source.client.call("ACL", "SETUSER", "ann", "on", ">s@cret", "~*", "&*", "+@all", "-psync", "-sync", "-replconf")
     source.url = source.url.replace("//", "//ann:s%40cret@")
-    refusal = lab.run("import", source.url, "--replace", codes=(2,))
+    refusal = lab.run("import", source.url, "--replace", "--no-undo", codes=(2,))
     assert "--scan" in refusal and "cret" not in refusal
-    print(lab.run("import", source.url, "--replace", "--scan").strip())
+    print(lab.run("import", source.url, "--replace", "--no-undo", "--scan").strip())
     lab.verify(source)
 
-    assert "add the flags EA" in lab.run("import", source.url, "--follow", "--scan", "--replace", codes=(2,))
+    refusal = lab.run("import", source.url, "--follow", "--scan", "--replace", "--no-undo", codes=(2,))
+    assert "add the flags EA" in refusal
     source.client.call("CONFIG", "SET", "notify-keyspace-events", "EA")
 
     def has(key: str) -> bool:
         """Looks without `import verify`, which would have the key read again."""
-        load = lab.load_id()
-        url = f"http://127.0.0.1:{lab.nodes[0].http_port}/v1/records/scan?load={load}&partition="
-        return any(key.encode() in urllib.request.urlopen(f"{url}{n}", b"").read() for n in range(16))
+        path = f"/v1/records/scan?load={lab.load_id()}&partition="
+        return any(key.encode() in lab.nodes[0].fetch(f"{path}{n}", body=b"") for n in range(16))
 
     source.client.pipeline([("SELECT", 9), ("SET", "first marked key", 1), ("SELECT", 0)])
     with writing(source.port, has_databases=True):
-        follower = lab.follow(source, "--scan", "--replace")
-        other = Client(source.port)
+        follower = lab.follow(source, "--scan", "--replace", "--no-undo")
+        other = Client(source.port, login=())
         other.pipeline([("SELECT", 9), ("SET", "second marked key", 1)])
         wait_for("a notified key is loaded", lambda: has("second marked key"))
-        other.pipeline([("MULTI",), ("CLIENT", "KILL", "USER", "ann"), ("DEL", "first marked key"), ("EXEC",)])
-        wait_for("a pass finds the deletion", lambda: not has("first marked key"), PATIENCE_S)
-        follower.kill()
-        follower.wait()
+        transact(other, ("CLIENT", "KILL", "USER", "ann"), ("DEL", "first marked key"))
+        wait_long("a pass finds the deletion", lambda: not has("first marked key"))
+        stop(follower)
         other.call("DEL", "second marked key")
         follower = lab.follow(source, "--scan")
         assert not has("second marked key")
         # These send no keyspace notification.
         source.client.pipeline([("SWAPDB", 15, 14), ("XCLAIM", "long:stream", "g", "c", 0, "2-1", "RETRYCOUNT", 7)])
-        assert "is still being written" in lab.run("import", "finish", source.url, codes=(2,))
+        assert "is still being written" in lab.run("import", "finish", source.url, "--no-fence", codes=(2,))
         print(lab.run("import", "finish", source.url, "--fence").strip())
     assert follower.wait(PATIENCE_S) == 0
     assert lab.client().call("XPENDING", "long:stream", "g", "2-1", "2-1", 1)[0][3] == 7
@@ -455,14 +384,14 @@ def lose_source(lab: Lab, step: str, fate: str, *, is_interrupted: bool) -> None
     options = ("--db", 0, *["--scan"] * (step == "scanning"))
     if step == "loading":
         follower = lab.start("import", source.url, "--follow", "--rate", "512KiB", *options)
-        wait_for("the snapshot is being loaded", lambda: client.call("DBSIZE") > 0, PATIENCE_S)
+        wait_long("the snapshot is being loaded", lambda: client.call("DBSIZE") > 0)
     else:
         follower = lab.follow(source, *options)
     if is_interrupted:
         stop(follower, signal.SIGINT)
-    stop(source.process)
+    source.stop()
     if fate != "dead":
-        lab.restart(source)
+        restart(source)
         assert is_interrupted or follower.wait(PATIENCE_S) == 2
         assert "add --start-over" in lab.run("import", source.url, "--follow", *options, codes=(2,))
     for command in ("verify", "finish"):
@@ -475,10 +404,10 @@ def lose_source(lab: Lab, step: str, fate: str, *, is_interrupted: bool) -> None
     else:
         warnings = json.loads(lab.run("import", "finish", "--force", "--json"))["warnings"]
         assert bool(warnings) == (step == "scanning"), warnings
-        assert client.pipeline(("STRLEN", n) for n in range(200)) == [8000] * 200
+        assert client.in_batches(("STRLEN", n) for n in range(200)) == [8000] * 200
         assert not has_library or client.call("FCALL", "hello", 0) == "hello"
     follower.wait(PATIENCE_S)
-    lab.clean_up()
+    lab.started.close()
 
 
 def check_lost(lab: Lab) -> None:
@@ -489,29 +418,29 @@ def check_lost(lab: Lab) -> None:
 
     # The source dies while it sends the snapshot that was to replace the copy. Then the spool is lost too.
     source = lab.server()
-    source.client.pipeline(("SET", n, n) for n in range(100))
+    source.client.in_batches(("SET", n, n) for n in range(100))
     stop(lab.follow(source, "--db", 1))
     source.client.call("CONFIG", "SET", "rdb-key-save-delay", 100_000)
     follower = lab.start("import", source.url, "--follow", "--db", 1, "--start-over")
-    wait_for("the snapshot has begun", lambda: syncs(source)[0] == 2, PATIENCE_S)
-    stop(source.process, signal.SIGTERM)
+    wait_long("the snapshot has begun", lambda: syncs(source)[0] == 2)
+    source.stop(signal.SIGTERM)
     stop(follower)
     (lab.home / "mydatastore-import").rename(lab.home / "lost")
     assert "libraries were not copied" in lab.run("import", "finish", "--force")
     assert len(lab.client(1).call("KEYS", "*")) == 100
 
     # A first snapshot that has not arrived is no copy.
-    lab.restart(source)
+    restart(source)
     source.client.pipeline([("SET", "a", 1), ("CONFIG", "SET", "rdb-key-save-delay", 10_000_000)])
     lab.start("import", source.url, "--follow", "--db", 2)
-    wait_for("the snapshot has begun", lambda: syncs(source)[0] == 1, PATIENCE_S)
-    stop(source.process, signal.SIGTERM)
+    wait_long("the snapshot has begun", lambda: syncs(source)[0] == 1)
+    source.stop(signal.SIGTERM)
     assert "no complete copy" in lab.run("import", "finish", "--force", codes=(2,))
 
 
 def check_fence(lab: Lab) -> None:
     source = lab.server("--min-replicas-max-lag", "7")
-    source.client.pipeline(("SET", n, n) for n in range(20_000))
+    source.client.in_batches(("SET", n, n) for n in range(20_000))
     lab.follow(source, "--db", 0)
 
     def settings() -> list[str]:
@@ -542,7 +471,7 @@ def check_sources(lab: Lab) -> None:
 
     sessions = lab.server("--rename-command", "CONFIG", "")
     lab.follow(sessions, "--db", 1)
-    sessions.client.pipeline(("SET", n, n, "PX", 50 * n) for n in range(1, 2000))
+    sessions.client.in_batches(("SET", n, n, "PX", 50 * n) for n in range(1, 2000))
     lab.run("import", "finish", sessions.url)
 
     cache = lab.server("--maxmemory", "44mb", "--maxmemory-policy", "allkeys-lru")
@@ -561,11 +490,11 @@ def check_sources(lab: Lab) -> None:
         source = lab.server("--notify-keyspace-events", "EA", "--user", "mover", *rules)
         source.url = source.url.replace("//", "//mover:PASSWORD@")
         fill(source, 10, 0)
-        lab.follow(source, "--replace", *options)
+        lab.follow(source, "--replace", "--no-undo", *options)
         for _ in range(0 if options else 2):
             with contextlib.suppress(ConnectionError):
                 source.client.call("SHUTDOWN", "SAVE")
-            lab.restart(source)
+            restart(source)
             source.client.pipeline([("INCR", "restarts"), ("WAIT", 1, 0)])
         lab.verify(source)
         lab.run("import", "finish", source.url, "--fence")
@@ -594,7 +523,7 @@ XACKDEL x g DELREF IDS 1 506; XDELEX x ACKED IDS 1 507; XNACK x g FAIL IDS 1 508
 
 def check_commands(lab: Lab) -> None:
     source = lab.server()
-    source.client.pipeline(("XADD", "x", n + 1, "a", 1) for n in range(600))
+    source.client.in_batches(("XADD", "x", n + 1, "a", 1) for n in range(600))
     follower = lab.follow(source)
     refused = [it for it in re.split("; |\n", REWRITTEN.strip()) if source.client.error_of(*it.split())]
     print(f"the server has refused {len(refused)} commands")
@@ -610,20 +539,20 @@ def check_cluster(lab: Lab) -> None:
     wait_for("the cluster has formed", lambda: all("state:ok" in it.client.call("CLUSTER", "INFO") for it in masters))
     for master, n in itertools.product(masters, range(600)):
         master.client.error_of("RPUSH", f"key:{n}", n)
-    lab.run("import", masters[1].url, "--db", 2, "--replace")
+    lab.run("import", masters[1].url, "--db", 2, "--replace", "--no-undo")
     assert lab.verify(masters[0], "--db", 2) == 600
     # The tag `{a}` is in the last master's slots.
     with writing(masters[2].port, has_databases=False):
-        lab.follow(masters[0], "--db", "cluster", "--replace")
+        lab.follow(masters[0], "--db", "cluster", "--replace", "--no-undo")
         masters[1].client.call("FLUSHALL")
         print(lab.run("import", "finish", masters[0].url, "--fence", "--verify").strip())
     assert 380 < lab.verify(masters[0], "--db", "cluster") < 480
     for master in masters:
         master.client.call("CONFIG", "SET", "min-replicas-to-write", 0)
         master.client.call("CONFIG", "SET", "notify-keyspace-events", "KA")
-    lab.follow(masters[0], "--db", "cluster", "--replace", "--scan")
+    lab.follow(masters[0], "--db", "cluster", "--replace", "--no-undo", "--scan")
     masters[0].client.call("FLUSHALL")
-    print(lab.run("import", "finish", masters[0].url).strip())
+    print(lab.run("import", "finish", masters[0].url, "--no-fence").strip())
     assert 180 < lab.verify(masters[0], "--db", "cluster") < 280
 
 
@@ -638,10 +567,10 @@ def check_tls(lab: Lab) -> None:
     extensions = ("-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1")
     certificate("own", "-CA", "ca.crt", "-CAkey", "ca.key", *extensions)
 
-    def server() -> Server:
+    def server() -> RedisServer:
         port = next(PORTS)
-        files = ("--tls-cert-file", "../own.crt", "--tls-key-file", "../own.key", "--tls-ca-cert-file", "../ca.crt")
-        started = lab.server("--tls-port", str(port), *files)
+        files = ("--tls-cert-file", f"{lab.home}/own.crt", "--tls-key-file", f"{lab.home}/own.key")
+        started = lab.server("--tls-port", str(port), "--tls-ca-cert-file", f"{lab.home}/ca.crt", *files)
         started.url = f"rediss://127.0.0.1:{port}"
         return started
 
@@ -660,7 +589,7 @@ def check_tls(lab: Lab) -> None:
 
 
 def check_snapshot(lab: Lab) -> None:
-    source, port, accounts = lab.server(), lab.nodes[0].resp_port + 30, 2000
+    source, port, accounts = lab.server(), lab.nodes[0].port, 2000
     # `--rdb` writes fields that expire in Redis' format.
     fill(source, 1000, 2, fields_expire=not source.is_valkey)
     lab.run("import", source.url)
@@ -669,7 +598,7 @@ def check_snapshot(lab: Lab) -> None:
         command = [lab.redis.with_name(lab.redis.name.replace("server", "cli")), "-p", port, *words]
         return subprocess.run([*map(str, command)], cwd=lab.home, capture_output=True, text=True, timeout=PATIENCE_S)
 
-    def loaded(*words: object) -> Server:
+    def loaded(*words: object) -> RedisServer:
         done = cli(*words, "out.rdb")
         assert done.returncode == 0, done.stderr
         return lab.server(dump=lab.home / "out.rdb")
@@ -682,17 +611,17 @@ def check_snapshot(lab: Lab) -> None:
     assert refused.returncode != 0 and "NOPERM" in refused.stderr, refused.stderr
 
     bank, is_over, transfers = lab.client(3), threading.Event(), itertools.count()
-    bank.pipeline(("SET", f"account:{n:04}:{'x' * 1000}", 100) for n in range(accounts))
-    bank.pipeline(("RPUSH", "jobs:a", f"{n:0100}") for n in range(accounts))
+    bank.in_batches(("SET", f"account:{n:04}:{'x' * 1000}", 100) for n in range(accounts))
+    bank.in_batches(("RPUSH", "jobs:a", f"{n:0100}") for n in range(accounts))
 
     def transfer() -> None:
         while not is_over.wait(0.005):
             one, other = (f"account:{random.randrange(accounts):04}:{'x' * 1000}" for _ in range(2))
             move = ("LMOVE", "jobs:a", "jobs:z", "LEFT", "RIGHT")
-            bank.pipeline([("MULTI",), ("DECR", one), ("INCR", other), move, ("EXEC",)])
+            transact(bank, ("DECR", one), ("INCR", other), move)
             next(transfers)
 
-    def exported() -> Server:
+    def exported() -> RedisServer:
         lab.run("export", "out.rdb", "--db", 3)
         return lab.server(dump=lab.home / "out.rdb")
 
@@ -740,11 +669,11 @@ def check_jobs(lab: Lab) -> None:
     longest_s = dict.fromkeys(programs, 0.0)
 
     def start(name: str, role: str) -> subprocess.Popen[str]:
-        command = [*programs[name], role, str(switch.port), f"{source.home}/{name}"]
+        command = [*programs[name], role, str(switch.port), f"{source.directory}/{name}"]
         # A worker logs each job, and would block on a pipe that nobody reads.
         pipe = subprocess.PIPE if role == "push" else subprocess.DEVNULL
         process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True)
-        lab.started.append(process)
+        lab.started.callback(stop, process)
         return process
 
     def push(name: str) -> None:
@@ -758,17 +687,17 @@ def check_jobs(lab: Lab) -> None:
 
     def push_more() -> None:
         wanted = {name: len(numbers) + 150 for name, numbers in pushed.items()}
-        wait_for("jobs are pushed", lambda: all(len(pushed[name]) >= wanted[name] for name in programs), PATIENCE_S)
+        wait_long("jobs are pushed", lambda: all(len(pushed[name]) >= wanted[name] for name in programs))
 
     def done(name: str) -> collections.Counter[int]:
-        return collections.Counter(map(int, (source.home / name).read_text().split()))
+        return collections.Counter(map(int, (source.directory / name).read_text().split()))
 
     pushers = [threading.Thread(target=push, args=(name,), daemon=True) for name in programs]
     for pusher in pushers:
         pusher.start()
     # The snapshot has waiting jobs, and the stream has their completion.
     push_more()
-    lab.follow(source, "--replace")
+    lab.follow(source, "--replace", "--no-undo")
     for name in programs:
         start(name, "work")
     push_more()
@@ -777,7 +706,7 @@ def check_jobs(lab: Lab) -> None:
     switch.is_open.clear()
     held = time.monotonic()
     print(lab.run("import", "finish", source.url, "--fence", "--verify").strip())
-    switch.target = lab.nodes[0].resp_port + 30
+    switch.target = lab.nodes[0].port
     switch.is_open.set()
     report("seconds for which clients were held", time.monotonic() - held, 2)
     source.client.call("CLIENT", "KILL", "TYPE", "normal")
@@ -785,12 +714,12 @@ def check_jobs(lab: Lab) -> None:
     is_over.set()
     for pusher in pushers:
         pusher.join()
-    wait_for("all jobs have run", lambda: all(set(pushed[name]) <= set(done(name)) for name in programs), PATIENCE_S)
+    wait_long("all jobs have run", lambda: all(set(pushed[name]) <= set(done(name)) for name in programs))
     for name in programs:
         assert max(done(name).values()) == 1, done(name).most_common(5)
         print(f"{name}: {len(pushed[name])} jobs ran once each")
         report(f"{name}, seconds of the longest push", longest_s[name], 2)
-    lab.clean_up()
+    lab.started.close()
     back = lab.server()
     lab.run("export", back.url)
     print(f"exported back: {lab.verify(back)} keys are equal")
@@ -798,8 +727,7 @@ def check_jobs(lab: Lab) -> None:
 
 def check_cost(lab: Lab) -> None:
     def nodes_cpu_s() -> float:
-        paths = [Path(f"/proc/{node.process.pid}/stat") for node in lab.nodes if node.process]
-        return sum(sum(map(int, path.read_text().split()[13:15])) for path in paths) / os.sysconf("SC_CLK_TCK")
+        return sum(node.cpu_s() for node in lab.nodes)
 
     def measure(name: str, count: int, *words: object) -> tuple[float, int]:
         """The microseconds of CPU for a key, of the nodes and the command together, and the command's memory."""
@@ -820,15 +748,17 @@ def check_cost(lab: Lab) -> None:
 
     def set_us(name: str, client: Client) -> float:
         before = nodes_cpu_s()
-        client.pipeline(sets("set", 0, lab.keys))
+        client.in_batches(sets("set", 0, lab.keys))
         us = 1e6 * (nodes_cpu_s() - before) / lab.keys
         print(f"pipelined SET {name}, {lab.keys} keys: nodes {us:.1f} us/key")
         return us
 
-    source, cluster_port, sizes = lab.server(), Client(lab.nodes[0].resp_port), []
-    dump = source.home / "dump.rdb"
+    source = lab.server()
+    cluster_port = Client(lab.nodes[0].cluster_port, login=(), timeout_s=PATIENCE_S)
+    sizes = []
+    dump = source.directory / "dump.rdb"
     for database, first, count in ((7, 0, lab.keys // 10), (8, lab.keys // 10, lab.keys)):
-        source.client.pipeline([*sets("key", first, count), ("SAVE",)])
+        source.client.in_batches([*sets("key", first, count), ("SAVE",)])
         cluster_port.call("FLUSHDB")
         commands = {
             "import": ("import", dump, "--db", database),
@@ -872,17 +802,14 @@ def main() -> None:
     arguments = parser.parse_args()
     if unknown := set(arguments.only.split(",")) - set(CHECKS):
         sys.exit(f"no such check: {', '.join(unknown)}")
+    # A shell starts a background job with SIGINT ignored. The commands would inherit that, and miss their Ctrl-C.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     for redis, name in itertools.product(arguments.servers, arguments.only.split(",")):
-        with tempfile.TemporaryDirectory() as home:
-            lab = Lab(arguments.binary.resolve(), Path(home))
-            lab.redis, lab.keys = redis.absolute(), arguments.keys
-            try:
-                lab.form(256 if name == "cost" else 16)
-                CHECKS[name](lab)
-                print(f"ok: {name}, with {redis}", flush=True)
-            finally:
-                lab.started += [node.process for node in lab.nodes if node.process]
-                lab.clean_up()
+        with tempfile.TemporaryDirectory() as home, contextlib.ExitStack() as stack:
+            lab = Lab(arguments.binary.resolve(), redis.absolute(), Path(home), arguments.keys, stack)
+            lab.form(partitions=256 if name == "cost" else 16)
+            CHECKS[name](lab)
+            print(f"ok: {name}, with {redis}", flush=True)
     if MISSED:
         sys.exit(f"above the limit: {'; '.join(MISSED)}")
 

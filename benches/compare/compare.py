@@ -24,7 +24,7 @@ Sections:
 
 The manual shows the first four sections. docs/benchmarks.md and README.md beside this script describe the method.
 Progress goes to stderr, and the tables to stdout. A peer that is not installed is skipped. The exit code is 1 if a
-measurement of MyDataStore failed. Needs Linux and Python 3.11.
+measurement of MyDataStore failed. Needs Linux and Python 3.15.
 """
 
 import argparse

@@ -51,7 +51,7 @@ def create(parent: str | None, read_us: int, undo: contextlib.ExitStack) -> Path
     home = Path(undo.enter_context(tempfile.TemporaryDirectory(prefix="mds-compare-emulated-", dir=parent))).resolve()
     program, image, log, directory = home / "emulated_disk", home / "image", home / "log", home / "disk"
     flags = call("pkg-config", "--cflags", "--libs", "fuse3").split()
-    call("cc", "-O2", "-o", program, Path(__file__).with_suffix(".c"), *flags)
+    call("cc", "-std=gnu23", "-O2", "-o", program, Path(__file__).with_suffix(".c"), *flags)
 
     image.touch()
     server = processes.start([program, image, str(BYTES), str(WRITE_US), str(read_us)], log)

@@ -123,6 +123,49 @@ LUA_API void lua_pushcclosure (lua_State *L, lua_CFunction fn, int n) {
 
 static void pushnewcclosure (lua_State *L, lua_CFunction fn, int n) {",
     },
+    // A library stays loaded while its functions leave its variables alone. Mark the tables and
+    // upvalues that it creates with the free bit of the collector, and report writes to them.
+    Patch {
+        file: "lgc.h",
+        old: "#define luaC_barrier(L,p,v)",
+        new: "extern int mds_lua_is_loading(void);
+extern void mds_lua_library_changes(void);
+#define LIBRARYBIT 7
+#define luaC_markowner(o) { if (mds_lua_is_loading()) l_setbit((o)->marked, LIBRARYBIT); }
+#define luaC_notewrite(o) { if (testbit((o)->marked, LIBRARYBIT)) mds_lua_library_changes(); }
+
+#define luaC_barrier(L,p,v)",
+    },
+    Patch {
+        file: "ltable.c",
+        old: "luaC_link(L, obj2gco(t), LUA_TTABLE);",
+        new: "luaC_link(L, obj2gco(t), LUA_TTABLE); luaC_markowner(t);",
+    },
+    Patch {
+        file: "lfunc.c",
+        old: "uv->marked = luaC_white(g);",
+        new: "uv->marked = luaC_white(g); luaC_markowner(uv);",
+    },
+    Patch {
+        file: "ltable.c",
+        old: "const TValue *p = luaH_get(t, key);",
+        new: "const TValue *p = luaH_get(t, key); luaC_notewrite(t);",
+    },
+    Patch {
+        file: "ltable.c",
+        old: "const TValue *p = luaH_getnum(t, key);",
+        new: "const TValue *p = luaH_getnum(t, key); luaC_notewrite(t);",
+    },
+    Patch {
+        file: "lapi.c",
+        old: "hvalue(obj)->metatable = mt;",
+        new: "hvalue(obj)->metatable = mt; luaC_notewrite(hvalue(obj));",
+    },
+    Patch {
+        file: "lvm.c",
+        old: "setobj(L, uv->v, ra);",
+        new: "setobj(L, uv->v, ra); luaC_notewrite(uv);",
+    },
     // mlua keeps every value that Rust refers to on one stack of this size. It has to hold the
     // 8,000 arguments that Redis allows, and the engine's own references. The limit must stay
     // below 10,000, where Lua's pseudo-indices begin.

@@ -1,12 +1,38 @@
 # Five nodes behind a load balancer, with metrics and dashboards. See docs/install.md.
 #
 #   docker compose -f deploy/compose/compose.yaml up -d --wait
+#   docker compose -f deploy/compose/compose.yaml run --rm password    # prints the generated password of `default`
 #
 #   http://localhost:8080   HTTP, balanced        localhost:6380   RESP, balanced
 #   http://localhost:9090   Prometheus            http://localhost:3000   Grafana
 #
-# `docker compose down` keeps the data in the volume `stores` for the next `up`. `down -v` deletes it.
+# The ports are on loopback. PUBLISH_ON=0.0.0.0 publishes them on all interfaces.
+#
+# `docker compose down` keeps the data and the password in the volume `stores`. `down -v` deletes them.
+x-secrets: &secrets
+  image: nginx:1.27
+  entrypoint: ["sh", "/secrets.sh"]
+  volumes:
+    - ./secrets.sh:/secrets.sh:ro
+    - stores:/data
+    - monitoring:/monitoring
+  restart: "no"
+  read_only: true
+
 services:
+  # Generates the passwords and the nodes' join token, unless the volumes have them.
+  prepare:
+    <<: *secrets
+    command: ["prepare"]
+    network_mode: none
+
+  # docker compose run --rm password [show | grafana | set | on | off]
+  password:
+    <<: *secrets
+    command: ["show"]
+    profiles: [tools]
+    logging: {driver: none}
+
   store:
     image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
     command: ["serve"]
@@ -15,6 +41,8 @@ services:
     environment:
       # All nodes share one volume. Each node picks its own numbered directory in it.
       MYDATASTORE_DATA_DIR: "/data/{slot}"
+      # Closes the peer port of a new cluster with a join token.
+      MYDATASTORE_CONFIG: /data/secrets/node.toml
       # Host names that browsers use for the load balancer. IP addresses and names without a dot always work.
       MYDATASTORE_HTTP_NAMES: ${HTTP_NAMES:-}
       # Docker's DNS resolves a service name to the addresses of all its containers.
@@ -39,25 +67,37 @@ services:
     stop_grace_period: 150s
     # A crashed container restarts with its own directory before the cluster removes its node.
     restart: unless-stopped
+    depends_on:
+      prepare: {condition: service_completed_successfully}
 
   # Initializes the cluster. It does nothing if the cluster is already initialized.
   init:
     image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
-    command: ["init", "--nodes", "5", "--if-unborn", "--wait-s", "60", "--node", "store:8101"]
+    command:
+      [init, --nodes, "5", --if-unborn, --wait-s, "60", --node, "store:8101", --password-file, /data/secrets/password]
+    volumes:
+      - stores:/data:ro
     restart: "no"
     read_only: true
     depends_on: [store]
+
+  # Sets the passwords, and ends when all nodes ask for one.
+  users:
+    <<: *secrets
+    command: ["apply"]
+    depends_on:
+      init: {condition: service_completed_successfully}
 
   nginx:
     image: nginx:1.27
     volumes:
       - ./nginx.conf:/etc/nginx/nginx.conf:ro
-    ports: ["8080:8080", "6380:6380"]
+    ports: ["${PUBLISH_ON:-127.0.0.1}:8080:8080", "${PUBLISH_ON:-127.0.0.1}:6380:6380"]
     restart: unless-stopped
     depends_on:
       store: {condition: service_started}
-      # Requests fail before initialization. This condition also tells `up --wait` that `init` exits.
-      init: {condition: service_completed_successfully}
+      # No port serves before the password is in force. This condition also tells `up --wait` that `users` exits.
+      users: {condition: service_completed_successfully}
 
   prometheus:
     image: prom/prometheus:v2.53.4
@@ -68,19 +108,24 @@ services:
     volumes:
       - ../prometheus:/etc/prometheus:ro
       - prometheus:/prometheus
-    ports: ["9090:9090"]
+      - monitoring:/monitoring:ro
+    ports: ["${PUBLISH_ON:-127.0.0.1}:9090:9090"]
     restart: unless-stopped
+    depends_on:
+      prepare: {condition: service_completed_successfully}
 
   grafana:
     image: grafana/grafana:11.6.0
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      GF_SECURITY_ADMIN_PASSWORD__FILE: /monitoring/grafana
       GF_ANALYTICS_REPORTING_ENABLED: "false"
     volumes:
       - ../grafana/provisioning:/etc/grafana/provisioning:ro
       - ../grafana/dashboards:/var/lib/grafana/dashboards:ro
-    ports: ["3000:3000"]
+      - monitoring:/monitoring:ro
+    ports: ["${PUBLISH_ON:-127.0.0.1}:3000:3000"]
     restart: unless-stopped
     depends_on: [prometheus]
 
@@ -88,10 +133,17 @@ services:
   k6:
     image: grafana/k6:0.57.0
     profiles: [load]
-    environment:
-      BASE_URL: http://nginx:8080
+    entrypoint:
+      - sh
+      - -c
+      # Each byte of the password is escaped for the URL.
+      - |
+        password=$$(od -An -v -tx1 /data/secrets/password | tr -d '\n' | tr ' ' %)
+        BASE_URL=$${BASE_URL:-http://default:$$password@nginx:8080} exec k6 "$$@"
+      - k6
     volumes:
       - ../../e2e:/e2e:ro
+      - stores:/data:ro
     command: ["run", "/e2e/load.js"]
     depends_on: [nginx]
 
@@ -100,9 +152,13 @@ services:
     image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
     profiles: [load]
     read_only: true
+    entrypoint: ["/mydatastore", "--password-file", "/data/secrets/password"]
     command: ["bench", "--target", "nginx:6380", "--seconds", "60"]
+    volumes:
+      - stores:/data:ro
     depends_on: [nginx]
 
 volumes:
   stores:
+  monitoring:
   prometheus:

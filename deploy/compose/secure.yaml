@@ -8,7 +8,9 @@
 #   sudo chown 65532 secrets/*                  # the nodes' UID; ca.key is not mounted
 #   docker compose -f secure.yaml run --rm shop # starts the nodes, then creates the users
 #
-#   redis-cli --tls --cacert secrets/ca.crt -p 7101 --user shop --pass "$(sudo cat secrets/shop.password)"
+#   REDISCLI_AUTH=$(sudo cat secrets/shop.password) redis-cli --tls --cacert secrets/ca.crt -p 7101 --user shop
+#
+# The ports are on loopback. PUBLISH_ON=0.0.0.0 publishes them on all interfaces.
 #
 # Nodes reload these files when they change. Overwrite them in place (`cp`), because a container keeps the inode
 # that it was started with.
@@ -35,15 +37,18 @@ x-settings: &settings
   MYDATASTORE_GOSSIP_KEY_FILE: /run/secrets/gossip.key
   MYDATASTORE_TLS_CLIENTS: required
   MYDATASTORE_TLS_NODES: required
+  # Until `default` has a password, a node serves only its own loopback interface.
+  MYDATASTORE_PROTECTED_MODE: "on"
 
 # One-off jobs. They are idempotent, so they can run again.
 x-once: &once
   image: ${MYDATASTORE_IMAGE:-mydatastore:dev}
   restart: "no"
   read_only: true
+  network_mode: service:a
   environment:
     MYDATASTORE_CA: /run/secrets/ca.crt
-    MYDATASTORE_NODE: a:8101
+    MYDATASTORE_NODE: localhost:8101
     # Until this user has a password, any password is accepted.
     MYDATASTORE_USER: default
 
@@ -53,19 +58,19 @@ services:
     hostname: a
     environment: {<<: *settings, MYDATASTORE_NAME: a}
     volumes: ["data-a:/data"]
-    ports: ["7101:7101", "8101:8101"]
+    ports: ["${PUBLISH_ON:-127.0.0.1}:7101:7101", "${PUBLISH_ON:-127.0.0.1}:8101:8101"]
   b:
     <<: *node
     hostname: b
     environment: {<<: *settings, MYDATASTORE_NAME: b}
     volumes: ["data-b:/data"]
-    ports: ["7102:7101", "8102:8101"]
+    ports: ["${PUBLISH_ON:-127.0.0.1}:7102:7101", "${PUBLISH_ON:-127.0.0.1}:8102:8101"]
   c:
     <<: *node
     hostname: c
     environment: {<<: *settings, MYDATASTORE_NAME: c}
     volumes: ["data-c:/data"]
-    ports: ["7103:7101", "8103:8101"]
+    ports: ["${PUBLISH_ON:-127.0.0.1}:7103:7101", "${PUBLISH_ON:-127.0.0.1}:8103:8101"]
 
   init:
     <<: *once

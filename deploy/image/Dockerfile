@@ -4,7 +4,7 @@
 #   docker build -f deploy/image/Dockerfile -t mydatastore:dev --build-arg MDS_COMMIT=$(git rev-parse --short=8 HEAD) .
 #
 # To use a binary built on the host, see Dockerfile.scratch.
-FROM rust:1.95-alpine AS build
+FROM rust:1.100-alpine AS build
 RUN apk add --no-cache bash musl-dev python3
 WORKDIR /src
 # Before the sources, so that the tool is compiled only once.

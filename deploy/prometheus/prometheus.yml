@@ -13,7 +13,7 @@ scrape_configs:
         type: A
         port: 8101
         refresh_interval: 5s
-    # With passwords: mydatastore user set --new-password prometheus +mds.metrics
-    # basic_auth:
-    #   username: prometheus
-    #   password_file: /etc/prometheus/mydatastore.password
+    # Compose creates this user. Elsewhere: mydatastore user set --new-password NAME +mds.metrics
+    basic_auth:
+      username: compose-prometheus
+      password_file: /monitoring/prometheus

@@ -10,13 +10,16 @@ message. .NET is never tried.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+from harness import LabProcess
 
 HERE = Path(__file__).resolve().parent
 EXAMPLES = HERE / "examples"
@@ -81,20 +84,9 @@ def main() -> int:
     parser.add_argument("binary", type=Path)
     parser.add_argument("language", nargs="*", choices=[*LANGUAGES, []])
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="mds-examples-") as folder:
-        work = Path(folder)
-        command = [str(options.binary.resolve()), "lab", "--dir", str(work / "lab"), "--port-offset", str(OFFSET)]
-        with open(work / "lab.log", "wb") as log:
-            lab = subprocess.Popen(command, stdout=log, stderr=log)
-        try:
-            while "ready:" not in (work / "lab.log").read_text():
-                if lab.poll() is not None:
-                    sys.exit((work / "lab.log").read_text())
-                time.sleep(0.1)
-            failed = [language for language in options.language or LANGUAGES if fails(language, work)]
-        finally:
-            lab.terminate()
-            lab.wait()
+    with tempfile.TemporaryDirectory(prefix="mds-examples-") as folder, contextlib.ExitStack() as stack:
+        LabProcess(options.binary, Path(folder), OFFSET, stack)
+        failed = [language for language in options.language or LANGUAGES if fails(language, Path(folder))]
     return 1 if failed else 0
 
 

@@ -12,6 +12,8 @@ there, and says so, unless --only names it.
 from __future__ import annotations
 
 import argparse
+import contextlib
+import itertools
 import os
 import shutil
 import subprocess
@@ -20,6 +22,9 @@ import tempfile
 import threading
 import time
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+from harness import Client, LabProcess
 
 HERE = Path(__file__).resolve().parent
 OFFSET = 5_000
@@ -35,7 +40,7 @@ CLIENTS = {
 }
 
 
-class Client:
+class LoadProgram:
     """A running client, and what it has said: for each request when it ended, and its error."""
 
     def __init__(self, name: str, command: list[str], home: Path, read: str) -> None:
@@ -60,15 +65,15 @@ class Client:
         said = [one for one in self.said if from_ms <= one[0] <= to_ms]
         errors = [error for _, error in said if error]
         good = [from_ms, *(at for at, error in said if not error), to_ms]
-        gap = max(later - earlier for earlier, later in zip(good, good[1:]))
+        gap = max(later - earlier for earlier, later in itertools.pairwise(good))
         return len(errors), gap, max(set(errors), key=errors.count, default="")
 
 
 def connected_to(node: int) -> set[str]:
     """Who is connected to a node."""
-    port = str(7100 + OFFSET + node)
-    listed = subprocess.run(["redis-cli", "-p", port, "client", "list"], capture_output=True, text=True, check=False)
-    return {line.split(" addr=")[1].split()[0].rsplit(":", 1)[1] for line in listed.stdout.splitlines() if " addr=" in line}
+    with contextlib.closing(Client(7100 + OFFSET + node, login=())) as client:
+        lines = client.call("CLIENT", "LIST").splitlines()
+    return {line.split(" addr=")[1].split()[0].rsplit(":", 1)[1] for line in lines if " addr=" in line}
 
 
 def ports_of(pid: int) -> set[str]:
@@ -84,24 +89,10 @@ def main() -> int:
     parser.add_argument("--read", choices=["masters", "replicas"], default="masters")
     parser.add_argument("--watch-s", type=float, default=12, help="how long an event is watched")
     options = parser.parse_args()
-    binary = options.binary.resolve()
-    home = Path(tempfile.mkdtemp(prefix="mds-failover-"))
-    lab = [str(binary), "lab"]
-    with open(home / "lab.log", "wb") as log:
-        running = subprocess.Popen(
-            [*lab, "--dir", str(home / "lab"), "--port-offset", str(OFFSET)], stdout=log, stderr=log
-        )
-    clients: list[Client] = []
-
-    def act(*words: str) -> None:
-        subprocess.run([*lab, *words, "--dir", str(home / "lab")], check=True, stdout=subprocess.DEVNULL)
-
+    clients: list[LoadProgram] = []
     worst = 0
-    try:
-        while "ready:" not in (home / "lab.log").read_text():
-            if running.poll() is not None:
-                sys.exit((home / "lab.log").read_text())
-            time.sleep(0.1)
+    with tempfile.TemporaryDirectory(prefix="mds-failover-") as home, contextlib.ExitStack() as stack:
+        lab = LabProcess(options.binary, Path(home), OFFSET, stack)
         for name, (prepare, command, folder) in CLIENTS.items():
             if options.only and name not in options.only.split(","):
                 continue
@@ -110,7 +101,8 @@ def main() -> int:
                     sys.exit(f"{name} cannot be prepared")
                 print(f"{name}: left out, it cannot be prepared here")
                 continue
-            clients.append(Client(name, command, HERE / folder, options.read))
+            clients.append(LoadProgram(name, command, HERE / folder, options.read))
+            stack.callback(clients[-1].process.kill)
         deadline = time.monotonic() + 60
         while any(len(client.said) < 100 for client in clients) and time.monotonic() < deadline:
             time.sleep(0.1)
@@ -123,7 +115,7 @@ def main() -> int:
             "kill": ("kill-node", "2"),
         }.items():
             from_ms = int(time.time() * 1000)
-            act(*words)
+            lab.act(*words)
             time.sleep(options.watch_s)
             to_ms = int(time.time() * 1000)
             at_new = connected_to(4) if event == "join" else set()
@@ -135,12 +127,6 @@ def main() -> int:
                     is_there = bool(ports_of(client.process.pid) & at_new)
                     found = "uses the new node" if is_there else "has NOT found the new node"
                 print(f"{client.name:24}{event:10}{failed:8}{gap_ms:13} ms  {error[:90] or found}", flush=True)
-    finally:
-        for client in clients:
-            client.process.kill()
-        running.terminate()
-        running.wait()
-        shutil.rmtree(home, ignore_errors=True)
     return 0 if worst <= 1_000 else 1
 
 

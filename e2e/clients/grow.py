@@ -27,8 +27,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-import jobs
-import outage
+from bridge import add_bridge, add_host, address, shell
+from job_queues import DEFAULTS_VARIABLE, Queue
 
 QUEUES = ("sidekiq", "celery", "bullmq")
 #: Each queue runs this many jobs in each phase.
@@ -45,8 +45,8 @@ def wait(what: str, holds: Callable[[], object]) -> None:
     print(f"{what} ({time.monotonic() - began:.1f} s)", flush=True)
 
 
-class Node:
-    """`mydatastore` in a directory of its own. `host` is the command that runs a program on its host."""
+class Terminal:
+    """A command of the README, as a user types it, and what it prints. `host` runs a program on its host."""
 
     def __init__(self, host: list[str], command: list[str], folder: Path, stack: contextlib.ExitStack) -> None:
         folder.mkdir(exist_ok=True)
@@ -66,26 +66,26 @@ class Node:
         self.process.wait()
 
 
-def run_jobs(when: str, queues: list[jobs.Queue]) -> None:
+def run_jobs(when: str, queues: list[Queue]) -> None:
     """Waits until each queue has accepted and run more jobs."""
     goals = [(queue, len(queue.pushed) + JOBS_PER_PHASE) for queue in queues]
 
-    def has_run(queue: jobs.Queue, goal: int) -> bool:
+    def has_run(queue: Queue, goal: int) -> bool:
         return len(queue.pushed) >= goal and not set(queue.pushed[:goal]) & set(queue.counted()[0])
 
     wait(f"jobs run {when}", lambda: all(has_run(*goal) for goal in goals))
 
 
 def grow(binary: str, home: Path, stack: contextlib.ExitStack) -> bool:
-    outage.add_bridge()
-    hosts = {node: outage.add_host(node, stack) for node in (2, 3)}
+    add_bridge()
+    hosts = {node: add_host(node, stack) for node in (2, 3)}
     # The first node advertises the interface of the default route. Nothing forwards packets there.
-    outage.shell(f"ip route add default via {outage.address(2)}")
-    first = Node([], [binary, "start"], home / "1", stack)
+    shell(f"ip route add default via {address(2)}")
+    first = Terminal([], [binary, "start"], home / "1", stack)
     invitation = r"start --join \S+ --token-file token"
     wait("the first node serves", lambda: first.says(invitation))
-    jobs.Queue.stops_at = math.inf
-    queues = [jobs.Queue(name, home) for name in QUEUES]
+    Queue.stops_at = math.inf
+    queues = [Queue(name, home) for name in QUEUES]
     for queue in queues:
         stack.callback(queue.close)
     run_jobs("on one node", queues)
@@ -95,15 +95,15 @@ def grow(binary: str, home: Path, stack: contextlib.ExitStack) -> bool:
         (home / str(node)).mkdir()
         (home / str(node) / "token").write_bytes(token)
     join = [binary, *first.says(invitation).split()]
-    second, third = (Node(host, join, home / str(node), stack) for node, host in hosts.items())
+    second, third = (Terminal(host, join, home / str(node), stack) for node, host in hosts.items())
     wait("three copies", lambda: all(node.says("3 nodes, 3 copies") for node in (first, second, third)))
     run_jobs("on three nodes", queues)
     third.kill()
     run_jobs("without the third node", queues)
-    third = Node(hosts[3], [binary, "start"], home / "3", stack)
+    third = Terminal(hosts[3], [binary, "start"], home / "3", stack)
     wait("the third node is back", lambda: third.says("3 nodes, 3 copies"))
 
-    jobs.Queue.stops_at = 0
+    Queue.stops_at = 0
     for queue in queues:
         queue.pusher.join()
     wait("the queues are empty", lambda: not any(queue.counted()[0] for queue in queues))
@@ -127,7 +127,7 @@ def main() -> int:
     if not options.inside:
         os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv, "--inside"])
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    os.environ[jobs.DEFAULTS_VARIABLE] = "1"
+    os.environ[DEFAULTS_VARIABLE] = "1"
     os.environ.pop("REDIS_URL", None)
     with tempfile.TemporaryDirectory(prefix="mds-grow-") as home, contextlib.ExitStack() as stack:
         return 0 if grow(str(options.binary.resolve()), Path(home), stack) else 1

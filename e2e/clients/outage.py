@@ -25,10 +25,14 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+
+from bridge import add_bridge, add_host, address, shell
+
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+from harness import Node, wait
 
 HERE = Path(__file__).resolve().parent
 NODES = (1, 2, 3)
@@ -91,71 +95,41 @@ PROGRAMS = [
 ]
 
 
-def shell(script: str) -> None:
-    subprocess.run(["sh", "-ec", script], check=True)
+def start_on_new_host(binary: Path, home: Path, number: int, stack: contextlib.ExitStack) -> Node:
+    host = address(number)
+    wrapper = add_host(number, stack)
+    options = ["--protected-mode=off", f"--single-advertise={host}:{MAPPED_PORT}", f"--sentinel-names={LISTED_MASTER}"]
+    node = Node(binary, home, 6379, options, stack, password=None, host=host, start_now=False)
+    node.name = f"node-{number}"
+    node.log = home / f"{number}.log"
+    node.wrapper = wrapper
+    ports = {"single": 6101, "resp": 7101, "http": 8101, "peer": 9101}
+    node.subcommand = ["serve", *(f"--{name}-listen={host}:{port}" for name, port in ports.items())]
+    node.subcommand += [f"--data-dir={home}/{number}", "--seeds", ",".join(f"{address(n)}:9101" for n in NODES)]
+    node.start()
+    return node
 
 
-def address(node: int) -> str:
-    return f"10.77.0.{10 + node}"
-
-
-def add_bridge() -> None:
-    shell("ip link set lo up; ip link add hub type bridge; ip addr add 10.77.0.1/24 dev hub; ip link set hub up")
-
-
-def add_host(node: int, stack: contextlib.ExitStack) -> list[str]:
-    """Connects a new network namespace to the bridge. Returns the command that runs a program in it."""
-    space = f"mds-clients-{os.getpid()}-{node}"
-    shell(f"ip netns add {space}")
-    stack.callback(shell, f"ip netns del {space}")
-    shell(f"""ip link add port{node} type veth peer name eth0 netns {space}
-        ip link set port{node} master hub up
-        ip -n {space} addr add {address(node)}/24 dev eth0
-        ip -n {space} link set eth0 up; ip -n {space} link set lo up""")
-    return ["ip", "netns", "exec", space]
-
-
-class Cluster:
-    """Three nodes, each in a network namespace of its own, on a bridge in this process's namespace."""
+class Network:
+    """A bridge in this process's namespace to the hosts of three nodes, with its virtual address and its faults."""
 
     def __init__(self, binary: Path, home: Path, stack: contextlib.ExitStack) -> None:
-        self.binary, self.home, self.stack = binary, home, stack
-        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         add_bridge()
-        self.hosts = {node: add_host(node, stack) for node in NODES}
-        for node in NODES:
-            self.start(node)
-        init = [str(binary), "init", "--nodes", "3", "--node", f"{address(1)}:8101"]
-        while subprocess.run(init, capture_output=True, check=False).returncode:
-            self.check_running()
-            time.sleep(0.3)
+        self.nodes = {node: start_on_new_host(binary, home, node, stack) for node in NODES}
+        self.wait("`init` succeeds", lambda: self.nodes[1].run("init", "--nodes", "3").returncode == 0)
         self.wait_until_ready()
         self.route_to(1)
 
-    def start(self, node: int) -> None:
-        ports = {"single": 6101, "resp": 7101, "http": 8101, "peer": 9101}
-        command = [*self.hosts[node], str(self.binary), "serve", "--protected-mode=off"]
-        command += [f"--{name}-listen={address(node)}:{port}" for name, port in ports.items()]
-        command += [f"--single-advertise={address(node)}:{MAPPED_PORT}", f"--sentinel-names={LISTED_MASTER}"]
-        command += [f"--data-dir={self.home}/{node}", "--seeds", ",".join(f"{address(n)}:9101" for n in NODES)]
-        with open(self.home / f"{node}.log", "ab") as log:
-            process = self.nodes[node] = subprocess.Popen(command, stdout=log, stderr=log)
-        self.stack.callback(process.wait)
-        self.stack.callback(process.kill)
+    def wait(self, what: str, holds: Callable[[], bool]) -> None:
+        def holds_with_all_nodes() -> bool:
+            for node in self.nodes.values():
+                node.check_running()
+            return holds()
 
-    def check_running(self) -> None:
-        for node, process in self.nodes.items():
-            if process.poll() is not None:
-                sys.exit((self.home / f"{node}.log").read_text())
+        wait(what, holds_with_all_nodes)
 
     def wait_until_ready(self) -> None:
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        for node in NODES:
-            while True:
-                self.check_running()
-                with contextlib.suppress(OSError), direct.open(f"http://{address(node)}:8101/ready", timeout=1):
-                    break
-                time.sleep(0.1)
+        self.wait("all nodes are ready", lambda: all(node.is_ready() for node in self.nodes.values()))
 
     def route_to(self, node: int) -> None:
         """Sends new connections to the virtual address to this node."""
@@ -173,28 +147,27 @@ class Cluster:
             f"chain {hook}s {{ type filter hook {hook} priority 0; ip {end} {sources} drop; }}"
             for hook, end in [("input", "saddr"), ("output", "daddr")]
         )
-        subprocess.run([*self.hosts[node], "nft", f"table ip fault {{ {chains}; }}"], check=True)
+        subprocess.run([*self.nodes[node].wrapper, "nft", f"table ip fault {{ {chains}; }}"], check=True)
 
     @contextlib.contextmanager
     def failed(self, fault: str, node: int) -> Iterator[None]:
         if fault == "kill":
-            self.nodes[node].kill()
-            self.nodes[node].wait()
+            self.nodes[node].stop()
         elif fault == "freeze":
-            self.nodes[node].send_signal(signal.SIGSTOP)
+            self.nodes[node].process.send_signal(signal.SIGSTOP)
         else:
             self.drop(node, f"{address(1)}-{address(3)}" if fault == "cut" else "10.77.0.0/24")
         time.sleep(1)
         self.route_to(node % len(NODES) + 1)
         yield
         if fault == "kill":
-            self.start(node)
-        self.nodes[node].send_signal(signal.SIGCONT)
-        subprocess.run([*self.hosts[node], "nft", "flush ruleset"], check=True)
+            self.nodes[node].start()
+        self.nodes[node].process.send_signal(signal.SIGCONT)
+        subprocess.run([*self.nodes[node].wrapper, "nft", "flush ruleset"], check=True)
         self.wait_until_ready()
 
 
-class Client:
+class RunningProgram:
     """A running program, and when it was last interrupted."""
 
     def __init__(self, program: Program, home: Path, stack: contextlib.ExitStack) -> None:
@@ -231,7 +204,7 @@ class Client:
             os.killpg(self.process.pid, signal.SIGKILL)
 
 
-def recovery_times(clients: list[Client], since: float, patience_s: float = GIVE_UP_S) -> list[float]:
+def recovery_times(clients: list[RunningProgram], since: float, patience_s: float = GIVE_UP_S) -> list[float]:
     """Waits until all clients are served steadily. Returns the seconds that each took, or infinity."""
     while time.time() < since + patience_s and not all(client.is_steady(since + STEADY_S) for client in clients):
         time.sleep(0.1)
@@ -240,8 +213,8 @@ def recovery_times(clients: list[Client], since: float, patience_s: float = GIVE
 
 def measure(binary: Path, programs: list[Program], faults: list[str], home: Path) -> bool:
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(binary, home, stack)
-        clients = [Client(program, home, stack) for program in programs]
+        network = Network(binary, home, stack)
+        clients = [RunningProgram(program, home, stack) for program in programs]
         recovery_times(clients, time.time(), patience_s=120)
         worst = {fault: [0.0] * len(clients) for fault in faults}
         for fault in faults:
@@ -249,7 +222,7 @@ def measure(binary: Path, programs: list[Program], faults: list[str], home: Path
                 since = time.time()
                 for client in clients:
                     client.error = ""
-                with cluster.failed(fault, node):
+                with network.failed(fault, node):
                     times = recovery_times(clients, since)
                 worst[fault] = [max(pair) for pair in zip(worst[fault], times, strict=True)]
                 for client, seconds in zip(clients, times, strict=True):

@@ -54,7 +54,9 @@ const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 export async function barriers(page) {
   await page.evaluate(axe)
   return page.evaluate(async () => {
-    const { violations } = await /** @type {any} */ (globalThis).axe.run(document)
+    const { axe } = /** @type {any} */ (globalThis)
+    // axe throws if it computes the selector of an element that the page has added during the audit.
+    const { violations } = await axe.run(document, { selectors: false })
     return violations.flatMap((/** @type {any} */ { id, nodes }) =>
       nodes.map((/** @type {any} */ node) => `${id}: ${node.html.slice(0, 200)} (${node.any[0]?.message})`),
     )

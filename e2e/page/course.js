@@ -22,7 +22,9 @@ export async function deadEnds(page) {
   for (const address of found) {
     await page.evaluate((hash) => {
       document.querySelector('main')?.replaceChildren()
-      location.hash = hash
+      // At once: until the page hears of the new address, a report of the cluster would bring the old screen back.
+      history.pushState(null, '', hash)
+      dispatchEvent(new HashChangeEvent('hashchange'))
     }, address)
     await page.locator('main :is(h1, .empty)').first().waitFor()
     const trouble = page.locator('main .trouble:visible, main .empty, main h1:has-text("There is no such")')

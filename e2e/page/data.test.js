@@ -296,6 +296,191 @@ test('a stream shows its groups, their consumers and their pending entries', asy
   await close()
 })
 
+/** Runs a command in the database of the tests that need no prepared keys. @param {any[]} words */
+const other = async (...words) => (await redis([words], '11'))[0]
+
+test('a value that is saved over a conflict keeps the TTL that the key has then', async () => {
+  const { page, press, says, save, saved, quiet, close } = await screen('db/11')
+  for (const [key, ...ttl] of [['short-lived', 'EX', 600], ['lasting']]) {
+    await other('SET', key, 'first', ...ttl)
+    await page.goto(`${lab.url(1)}#/db/11/key/${key}`)
+    await says('h1', String(key))
+    await press('Edit')
+    await page.locator('.edit').waitFor()
+    await other('SET', key, 'theirs', 'EX', 36000)
+    const expiry = await other('PEXPIRETIME', key)
+    await save({ 'New value': 'mine' })
+    await says('.edit', 'another client changed the key')
+    assert.equal(await other('GET', key), 'theirs')
+    assert.deepEqual(await barriers(page), [])
+    await press('Save anyway')
+    await saved()
+    assert.deepEqual([await other('GET', key), await other('PEXPIRETIME', key)], ['mine', expiry])
+  }
+  quiet(/412/)
+  await close()
+})
+
+test('an edit of a field keeps a TTL that it got meanwhile, and can overrule a conflict', async () => {
+  await other('HSET', 'fields', 'name', 'first')
+  const { press, says, row, save, saved, quiet, close } = await screen('db/11/key/fields')
+  await press('Edit', row('first'))
+  await other('HEXPIRE', 'fields', 36000, 'FIELDS', 1, 'name')
+  await save({ Value: 'second' })
+  await saved()
+  assert.ok((await other('HTTL', 'fields', 'FIELDS', 1, 'name'))[0] > 0)
+  await press('Edit', row('second'))
+  await other('HSET', 'fields', 'name', 'theirs')
+  await save({ Value: 'mine' })
+  await says('.edit', 'another client changed this value')
+  await press('Save anyway')
+  await saved()
+  assert.equal(await other('HGET', 'fields', 'name'), 'mine')
+  quiet()
+  await close()
+})
+
+test('a write whose reply is lost has an unknown outcome, and is repeated only on purpose', async () => {
+  const { page, press, says, save, saved, quiet, close } = await screen('db/11')
+  /** @type {Record<string, (route: import('playwright-core').Route) => Promise<void>>} */
+  const losses = {
+    network: (route) => route.abort(),
+    proxy: (route) => route.fulfill({ status: 502, body: 'Bad Gateway' }),
+    node: (route) => route.fulfill({ json: { replies: [{ error: 'UNKNOWN no reply within 10000 ms' }] } }),
+    // A browser repeats a request whose connection has closed.
+    browser: async (route) => route.fulfill({ response: await route.fetch() }),
+  }
+  for (const [key, lose] of Object.entries(losses)) {
+    await other('RPUSH', key, 'a')
+    await page.goto(`${lab.url(1)}#/db/11/key/${key}`)
+    await says('h1', key)
+    let isLost = false
+    await page.route(/commands/, async (route) => {
+      if (isLost || !route.request().postData()?.includes('RPUSH')) return route.fallback()
+      isLost = true
+      await route.fetch()
+      await lose(route)
+    })
+    await press('Add an element')
+    await save({ Element: 'job' })
+    await says('.edit', 'The outcome is unknown')
+    await says('td', /^job$/)
+    assert.ok(await page.getByRole('button', { name: 'Save', exact: true }).isDisabled())
+    assert.deepEqual(await other('LRANGE', key, 0, -1), ['a', 'job'])
+    await press('Send again')
+    await saved()
+    assert.deepEqual(await other('LRANGE', key, 0, -1), ['a', 'job', 'job'])
+  }
+  quiet(/ERR_FAILED|502|504/)
+  await close()
+})
+
+test('a key that changes before every request can be deleted', async () => {
+  await other('SET', 'busy', 1)
+  const { page, press, says, quiet, close } = await screen('db/11/key/busy')
+  await page.route(/v1\/(kv|commands)/, async (route) => {
+    await other('INCR', 'busy')
+    await route.fallback()
+  })
+  await press('Delete')
+  await press('Delete the key')
+  await press('Delete the key anyway')
+  await says('.editor', 'Deleted.')
+  assert.equal(await other('EXISTS', 'busy'), 0)
+  quiet(/412/)
+  await close()
+})
+
+test('Enter ends the name of a key', async () => {
+  const { page, press, save, saved, quiet, close } = await screen('db/11')
+  await press('New key')
+  await page.keyboard.type('typed')
+  await page.keyboard.press('Enter')
+  await press('Write a value')
+  await save({ 'New value': 'two\nlines' })
+  await saved()
+  assert.equal(await other('GET', 'typed'), 'two\nlines')
+  quiet()
+  await close()
+})
+
+test('a key is not renamed to a name that cannot be opened, and its name keeps its bytes', async () => {
+  await other('SET', ' line\nbreak', 'x')
+  const { page, press, says, save, quiet, close } = await screen('db/11/key/%20line%0Abreak')
+  await press('Rename')
+  const shown = await page.getByLabel('New name').inputValue()
+  await save({ 'New name': '' })
+  await says('.edit', 'The key needs a name')
+  await save({ 'New name': '..' })
+  await says('.edit', 'cannot open a key with this name')
+  await save({ 'New name': `${shown}s` })
+  await says('h1', 'breaks')
+  assert.equal(await other('GET', ' line\nbreaks'), 'x')
+  quiet()
+  await close()
+})
+
+test('a search reads a collection to its end, and lists an exact name first', async () => {
+  const names = numbers(20_000).map((i) => `<${i}>`)
+  await other('HSET', 'wide-hash', ...names.flatMap((name) => [name, 'x']), '1', 'x')
+  await other('SADD', 'wide-set', ...names, '1')
+  await other('ZADD', 'wide-zset', ...names.flatMap((name) => [0, name]), 0, '1')
+  const { page, press, says, quiet, close } = await screen('db/11')
+  const find = async (/** @type {string} */ text) => {
+    await page.getByLabel('or pattern').fill(text)
+    await press('Find')
+  }
+  for (const type of ['hash', 'set', 'zset']) {
+    const key = `wide-${type}`
+    await page.goto(`${lab.url(1)}#/db/11/key/${key}`)
+    await says('h1', key)
+    const [, all] = await other(`${{ hash: 'H', set: 'S', zset: 'Z' }[type]}SCAN`, key, 0, 'COUNT', 19_000)
+    const late = all.findLast((/** @type {string} */ name) => name.startsWith('<'))
+    await find(`${late}*`)
+    await says('tbody:not(:has(tr ~ tr ~ tr))', late)
+    await find('absent')
+    await says('.paged [role=status]', /^No (fields|members)\.$/)
+    await find('1')
+    await says('tbody tr:first-child td:first-child', /^1$/)
+    assert.equal(await page.locator('tbody td:first-child').getByText('1', { exact: true }).count(), 1)
+  }
+  quiet()
+  await close()
+})
+
+test('a table says that it is behind while it is in use, and then catches up', async () => {
+  await other('HSET', 'watched', 'old', 'x')
+  const { page, press, says, row, quiet, close } = await screen('db/11/key/watched')
+  await row('old').hover()
+  await other('HSET', 'watched', 'new', 'x')
+  await says('.summary', '2 elements')
+  assert.equal(await page.locator('td[data-label=Field]').count(), 1)
+  const notice = await page.locator('.paged').textContent()
+  if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/outdated.png` })
+  await page.mouse.move(0, 0)
+  await says('td', /^new$/)
+  assert.match(notice ?? '', /The key has changed/)
+  // The focus stays on this button.
+  await press('Reload')
+  await other('HSET', 'watched', 'newer', 'x')
+  await says('td', /^newer$/)
+  assert.equal(await page.getByText('The key has changed').count(), 0)
+  quiet()
+  await close()
+})
+
+test('a TTL that ends beyond all dates is shown without one', async () => {
+  await other('SET', 'far', 'x', 'EX', 9999999999999)
+  const { page, says, row, quiet, close } = await screen('db/11/key/far')
+  await says('.summary', 'TTL')
+  assert.match((await page.locator('.summary').textContent()) ?? '', /TTL \d+\sdays$/)
+  await page.goto(`${lab.url(1)}#/db/11/keys/far`)
+  await says('tbody td', 'days')
+  assert.equal(await row('far').locator('[title]').count(), 0)
+  quiet()
+  await close()
+})
+
 test('the console keeps the database and a transaction from line to line', async () => {
   const { page, says, quiet, close } = await screen('console/0')
   const enter = async (/** @type {string} */ line, /** @type {string | RegExp} */ reply) => {
@@ -449,6 +634,29 @@ for (const [width, colorScheme] of /** @type {const} */ ([
     quiet()
     await close()
   })
+
+test('a user who may not watch the cluster starts at the keys, and sees a key change', async () => {
+  await redis([
+    ['ACL', 'SETUSER', 'reader', 'on', '>reader', '%R~app:*', '+@read'],
+    ['SET', 'app:1', 'first'],
+  ])
+  const { page, says, quiet, close } = await screen('')
+  // The default user may do everything, so the page offers no login.
+  await page.evaluate(() => {
+    const login = { name: 'reader', authorization: `Basic ${btoa('reader:reader')}` }
+    sessionStorage.setItem('login', JSON.stringify(login))
+  })
+  await page.reload()
+  await page.getByRole('link', { name: 'app:1' }).click()
+  await says('pre', 'first')
+  await one('SET', 'app:1', 'second')
+  await says('pre', 'second')
+  await page.getByRole('link', { name: 'Overview' }).click()
+  await says('h1', 'You may not see the state of the cluster')
+  assert.deepEqual(await barriers(page), [])
+  quiet(/403/)
+  await close()
+})
 
 test('each user sees and changes what its rules allow, and a password alone logs in as default', async () => {
   await redis([

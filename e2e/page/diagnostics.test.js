@@ -100,6 +100,26 @@ test('one node shows the keys, commands, clients and disks of all', async () => 
   await close()
 })
 
+test('a plan shows the shares and its command, and goes when the form is edited', async () => {
+  const { page, close } = await open(browser, lab.url(1))
+  await page.getByRole('link', { name: 'Plan a ring change' }).click()
+  await page.getByRole('row', { name: 'node-3' }).getByLabel('leaves').check()
+  await page.getByRole('button', { name: 'Show the plan' }).click()
+  await says(page, '.report p', /^There is no plan: only 2 members would hold data/)
+  await page.getByLabel('N', { exact: true }).fill('2')
+  assert.equal(await page.locator('.report > *').count(), 0)
+  await page.getByRole('button', { name: 'Show the plan' }).click()
+  await says(page, '.report tbody tr', /^node-3\d+ → 0/)
+  await says(page, '.report li', /requests can fail while one node is down/)
+  await says(
+    page,
+    '.report .command',
+    /^mydatastore plan --leave node-3 --n 2 --r 2 --w 2 --apply \d+ --wait/,
+  )
+  await fits(page, 'plan')
+  await close()
+})
+
 test('nodes that are down are named, and the last one is not blamed', async () => {
   await lab.lab('kill-node', '2')
   await lab.lab('kill-node', '3')

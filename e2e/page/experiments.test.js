@@ -113,6 +113,53 @@ test('on a phone an experiment opens with its title and its question', async () 
   await close()
 })
 
+test('a step is played at the speed that the viewer has chosen', async () => {
+  /** The simulated time that a step has reached after the same number of pictures. @param {string} speed */
+  async function reached(speed) {
+    const { page, close } = await open(browser, 'about:blank')
+    await page.clock.install({ time: 0 })
+    await page.goto(`${site}#/lab/quorum`)
+    await page.getByLabel('Speed').selectOption({ label: speed })
+    await page.clock.pauseAt(3600e3)
+    await page.locator('.steps .next').click()
+    await page.getByRole('button', { name: 'Pause' }).waitFor()
+    await page.clock.runFor(500)
+    const at = parseFloat(await page.locator('.readout').innerText())
+    await close()
+    return at
+  }
+  const times = [await reached('very slow'), await reached('fast'), await reached('real time')]
+  assert.ok(times[0] < times[1] && times[1] < times[2], String(times))
+})
+
+test('on a phone nothing covers the beginning of a conclusion', async () => {
+  const phone = { viewport: { width: 390, height: 664 } }
+  for (const id of ['fencing', 'siblings', 'lsm']) {
+    const last = all.find((/** @type {any} */ e) => e.id === id).steps.length - 1
+    const { page, close } = await open(browser, `${site}#/lab/${id}?step=${last}`, phone)
+    // Not by `hurry`: its key scrolls the page if nothing plays.
+    await page.locator('.steps .next').click()
+    await page.locator('.learnt').waitFor({ timeout: 240e3 })
+    if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/conclusion-${id}.png` })
+    const isSeen = await page.locator('.learnt h2').evaluate((heading) => {
+      const { x, y, bottom } = heading.getBoundingClientRect()
+      return [y + 1, bottom - 1].every((height) => document.elementFromPoint(x + 1, height) === heading)
+    })
+    assert.ok(isSeen, id)
+    await close()
+  }
+})
+
+test('a narrow phone shows every link of the navigation whole', async () => {
+  const { page, close } = await open(browser, `${site}#/lab`, { viewport: { width: 360, height: 740 } })
+  for (const width of [360, 320]) {
+    await page.setViewportSize({ width, height: 740 })
+    if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/navigation-${width}.png` })
+    assert.equal(await page.locator('.top nav').evaluate((nav) => nav.scrollWidth - nav.clientWidth), 0)
+  }
+  await close()
+})
+
 test('nothing is wider than a phone', async () => {
   for (const path of [
     '',

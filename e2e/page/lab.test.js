@@ -159,7 +159,7 @@ test('a key is written, changed and deleted by keyboard alone, and no write of o
   await says(page, '.editor', /another client changed the key/)
   await says(page, 'pre', /^of somebody else$/)
   assert.equal(await lab.command(['get', 'plan']), 'of somebody else')
-  await press('Save')
+  await press('Save anyway')
   await says(page, 'pre', /^two$/)
 
   await press('Delete')
@@ -167,6 +167,25 @@ test('a key is written, changed and deleted by keyboard alone, and no write of o
   await says(page, '.standing', /The key is deleted/)
   quiet(/412/)
   await close()
+})
+
+test('a key names the hints that wait for its unreachable replica', async () => {
+  await lab.command(['put', 'hinted', 'one'])
+  const { replicas } = await (await fetch(`${lab.url(1)}v1/replicas/hinted`)).json()
+  const { name } = replicas.find(
+    (/** @type {{name: string}} */ one) => !['node-1', 'node-2'].includes(one.name),
+  )
+  const number = name.replace('node-', '')
+  await lab.lab('kill-node', number)
+  try {
+    await lab.command(['put', 'hinted', 'two'])
+    const { page, quiet, close } = await open(browser, `${lab.url(1)}#/db/cluster/key/hinted`)
+    await says(page, '.standing', new RegExp(`${name} is unreachable.* Hints for ${name} wait on node-\\d`))
+    quiet()
+    await close()
+  } finally {
+    await lab.lab('start-node', number)
+  }
 })
 
 test('settings are explained', async () => {

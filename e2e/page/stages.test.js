@@ -1,8 +1,9 @@
 // The stages on the site, used as a student would, from a disk without a server. Needs SITE, a folder of `website/build`.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { readFileSync, readdirSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -18,6 +19,7 @@ const SITE = process.env.SITE ?? 'target/site'
 const inRepository = (path = '') => fileURLToPath(new URL(`../../${path}`, import.meta.url))
 const read = (path = '') => readFileSync(inRepository(path), 'utf8')
 const STARTER = read('course/judge/starters/javascript/database.js')
+const RUNNER = inRepository('course/judge/starters/javascript/run.js')
 const PUT = 'this.values.set(request.key, request.value)'
 const LINE_OF_PUT = STARTER.split(PUT)[0].split('\n').length
 const afterPut = (code = '') => STARTER.replace(PUT, `${PUT}; ${code}`)
@@ -45,16 +47,16 @@ async function visit() {
 }
 
 /** @param {Page} page @param {string} code */
-async function start(page, code) {
+async function enter(page, code) {
   await page.getByRole('textbox', { name: 'database.js' }).click()
   await page.keyboard.press('ControlOrMeta+A')
   await page.keyboard.insertText(code)
-  await page.keyboard.press('ControlOrMeta+Enter')
 }
 
 /** Returns the text of the verdict. @param {Page} page @param {string} code */
 async function check(page, code) {
-  await start(page, code)
+  await enter(page, code)
+  await page.keyboard.press('ControlOrMeta+Enter')
   return page.locator('.result.passed, .result.failed').innerText()
 }
 
@@ -135,13 +137,101 @@ test('a pass survives a reload, and a file takes it to another browser and to a 
   await page.getByText('continue puts').waitFor()
 
   const input = '{"event":"start","node":1,"log":[null]}\n'
-  const runner = inRepository('course/judge/starters/javascript/run.js')
   assert.match(
-    String(execFileSync(process.execPath, [runner, file, '1'], { input })),
+    String(execFileSync(process.execPath, [RUNNER, file, '1'], { input })),
     /TypeError.*database\.js:11/,
   )
   quiet()
   await Promise.all([home.close(), close()])
+})
+
+/** @param {Page} page */
+const codeOf = (page) => page.getByRole('textbox', { name: 'database.js' }).innerText()
+
+/** @param {Page} page @param {number} stage */
+const labelOf = (page, stage) =>
+  page
+    .locator('#stages a')
+    .nth(stage - 1)
+    .getAttribute('aria-label')
+
+/** Opens a file as version 0.6.0 has saved it. @param {Page} page @param {string} name @param {Record<number, {code: string, passed: boolean}>} stages */
+async function openOldFile(page, name, stages) {
+  const buffer = Buffer.from(JSON.stringify({ format: 'mydatastore-stages-1', stages }))
+  await page.setInputFiles('#file', { name, mimeType: 'application/json', buffer })
+  await page.getByText(`Opened ${name}`).waitFor()
+}
+
+test('replaced code comes back after a reload, also after several replacements', async () => {
+  const { page, quiet, close } = await visit()
+  await enter(page, '// of stage 1')
+  await page.getByRole('link', { name: 'Stage 2:' }).click()
+  await page.getByRole('heading', { name: /^2\. / }).waitFor()
+  await enter(page, '// my work')
+  for (const source of ['0', '1', '0']) await page.selectOption('#source', source)
+  await page.reload()
+  assert.match(await codeOf(page), /My database/)
+  assert.ok((await page.locator('#source option').allTextContents()).includes('My code that was replaced'))
+  await page.selectOption('#source', { label: 'My code that was replaced' })
+  assert.equal(await codeOf(page), '// my work')
+  quiet()
+  await close()
+})
+
+test('an older file takes away neither a pass nor code', async () => {
+  const { page, quiet, close } = await visit()
+  page.on('dialog', (dialog) => dialog.accept())
+  assert.match(await check(page, SOLUTION), /^Passed/)
+  await openOldFile(page, 'same.json', { 1: { code: SOLUTION, passed: false } })
+  assert.equal(await labelOf(page, 1), 'Stage 1: One copy (passed)')
+  await enter(page, '// newer')
+  await openOldFile(page, 'older.json', { 1: { code: '// older', passed: false } })
+  assert.equal(await codeOf(page), '// older')
+  await page.selectOption('#source', { label: 'My code that was replaced' })
+  assert.equal(await codeOf(page), '// newer')
+  await page.selectOption('#source', { label: 'My code that passed' })
+  assert.equal(await labelOf(page, 1), 'Stage 1: One copy (passed)')
+  quiet()
+  await close()
+})
+
+test('work that version 0.6.0 has stored or saved opens with its passes', async () => {
+  const { page, quiet, close } = await visit()
+  await page.evaluate(() =>
+    localStorage.setItem('mydatastore-stages-1/1', '{"code":"// stored","passed":true}'),
+  )
+  await page.reload()
+  assert.equal(await codeOf(page), '// stored')
+  await openOldFile(page, 'saved.json', { 2: { code: '// saved', passed: true } })
+  for (const stage of [1, 2]) assert.match((await labelOf(page, stage)) ?? '', /\(passed/)
+  await page.selectOption('#source', '2')
+  assert.equal(await codeOf(page), '// saved')
+  quiet()
+  await close()
+})
+
+test('a pass belongs to the code that was judged', async () => {
+  const { page, quiet, close } = await visit()
+  const notice = page.getByText('This verdict is about earlier code')
+  await enter(page, SOLUTION)
+  // In one task of the page, so that the edit comes before the verdict.
+  await page.evaluate(() => {
+    document.getElementById('check')?.click()
+    const clipboardData = new DataTransfer()
+    clipboardData.setData('text/plain', 'not judged')
+    document.querySelector('.cm-content')?.dispatchEvent(new ClipboardEvent('paste', { clipboardData }))
+  })
+  await page.locator('.result.passed').waitFor()
+  assert.match((await labelOf(page, 1)) ?? '', /passed earlier/)
+  assert.ok(await notice.isVisible())
+  assert.deepEqual(await barriers(page), [])
+  await page.selectOption('#source', { label: 'My code that passed' })
+  assert.deepEqual([await labelOf(page, 1), await notice.isVisible()], ['Stage 1: One copy (passed)', false])
+  await page.keyboard.type(' ')
+  await notice.waitFor()
+  assert.match((await labelOf(page, 1)) ?? '', /passed earlier/)
+  quiet(/stages\.css|preload assets/)
+  await close()
 })
 
 test('broken code gets a message with its line', async () => {
@@ -161,6 +251,15 @@ test('broken code gets a message with its line', async () => {
   await close()
 })
 
+test('a real timer fails with its line, and names the call to use', async () => {
+  const { page, close } = await visit()
+  for (const name of ['setTimeout', 'setInterval']) {
+    const verdict = await check(page, afterPut(`return ${name}(() => ctx.reply(id, { type: 'written' }), 5)`))
+    assert.match(verdict, new RegExp(`${name} .*ctx\\.setTimer.*Go to line ${LINE_OF_PUT}$`, 's'))
+  }
+  await close()
+})
+
 test('code that hangs outside of a loop is stopped', async () => {
   const { page, close } = await visit()
   assert.match(await check(page, 'await new Promise(() => {})'), /^Endless loop/)
@@ -176,6 +275,39 @@ test('what the code prints, stores and throws stays text', async () => {
   assert.equal(await page.locator('#verdict :is(img, b)').count(), 0)
   quiet()
   await close()
+})
+
+test('output is listed or counted, also that of loading', async () => {
+  const { page, quiet, close } = await visit()
+  const printing = (/** @type {number} */ count) =>
+    `console.log('loaded', [1])\n${afterPut(`for (let i = 1; i <= ${count}; i++) console.log('line', i); throw 'enough'`)}`
+  const output = (/** @type {RegExp} */ title) =>
+    page.locator('#verdict details').filter({ has: page.locator('summary', { hasText: title }) })
+  await check(page, printing(300))
+  assert.match(await page.locator('#verdict').innerText(), /printed \(the last 200 of 300 lines\)/)
+  assert.match((await output(/300 lines/).textContent()) ?? '', /line 300$/)
+  assert.equal(
+    await output(/while it loaded/)
+      .locator('pre')
+      .textContent(),
+    'loaded [1]',
+  )
+  await check(page, printing(21_000))
+  assert.match((await output(/the last 200/).textContent()) ?? '', /line 21000$|later lines are missing/)
+  await check(page, "for (let i = 0; i < 250; i++) console.log(i); throw 'early'")
+  assert.match(await page.locator('#verdict').innerText(), /loaded \(the first 200 of 250 lines\)/)
+  quiet()
+  await close()
+})
+
+test('in Node.js, what the code prints while it loads goes to standard error', (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'mydatastore-stages-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  const file = join(folder, 'database.mjs')
+  writeFileSync(file, `console.log('loaded')\n${STARTER}`)
+  const input = '{"event":"start","node":1,"log":[]}\n'
+  const { stdout, stderr } = spawnSync(process.execPath, [RUNNER, file], { input, encoding: 'utf8' })
+  assert.deepEqual([stdout, stderr], ['[]\n', 'loaded\n'])
 })
 
 test('each stage has folded hints, and chapters that link back to it', async () => {

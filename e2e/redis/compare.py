@@ -14,11 +14,11 @@ from __future__ import annotations
 import argparse
 import random
 import re
-import socket
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
+from harness import Client
 from random_commands import Command, draw, templates_for
 
 DATABASE = "12"
@@ -52,27 +52,25 @@ UNUSED = {
 IDLE = re.compile(rb"(\*4\r\n\$\d+\r\n\d+-\d+\r\n(?:\*2\r\n\$\d+\r\n.*\r\n)?\$\d+\r\n.*\r\n:)\d+")
 
 
-class Connection:
+class Side:
+    """One of the compared servers. Its replies stay bytes, without the parts that may differ."""
+
     def __init__(self, port: int, protocol: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
-        self.input = self.socket.makefile("rb")
+        self.client = Client(port, login=(), timeout_s=20)
         if self.ask([Command(["HELLO", str(protocol)]), Command(["SELECT", DATABASE])])[1] != b"+OK\r\n":
             sys.exit(f"port {port} has no database {DATABASE}: name that of a single Redis")
 
     def ask(self, commands: list[Command]) -> list[bytes]:
-        lines = []
-        for command in commands:
-            lines += [f"*{len(command.words)}\r\n", *(f"${len(word)}\r\n{word}\r\n" for word in command.words)]
-        self.socket.sendall("".join(lines).encode())
+        self.client.send([command.words for command in commands])
         replies = [self.reply(command.is_unordered).replace(LAST_ENTRY, b"") for command in commands]
         return [WORDING.sub(b"", LAYOUT.sub(rb"\1", reply)) for reply in replies]
 
     def reply(self, is_unordered: bool) -> bytes:
-        line = self.input.readline()
+        line = self.client.input.readline()
         if not line:
             sys.exit("a connection was closed")
         if line[0] in b"$=" and int(line[1:]) >= 0:
-            return line + self.input.read(int(line[1:]) + 2)
+            return line + self.client.input.read(int(line[1:]) + 2)
         if line[0] not in b"*~%":
             return line
         items = [self.reply(is_unordered) for _ in range(int(line[1:]) * (2 if line[0] in b"%" else 1))]
@@ -83,14 +81,14 @@ class Connection:
         return IDLE.sub(rb"\1", line + b"".join(sorted(items) if is_unordered else items))
 
 
-def is_served(template: str, redis: Connection) -> bool:
+def is_served(template: str, redis: Side) -> bool:
     """Whether that Redis has the commands of a template. Redis 7.4 lacks those of Redis 8."""
     names = template.lstrip("!~").split()[0].strip("()").split("|")
     infos = redis.ask([Command(["COMMAND", "INFO", name]) for name in names])
     return b"*1\r\n$-1\r\n" not in infos
 
 
-def templates(server: Connection) -> list[str]:
+def templates(server: Side) -> list[str]:
     """Those that this server knows: a line that begins with `@redis7`, `@redis8` or `@valkey` is only for that one."""
     info = server.ask([Command(["INFO", "server"])])[0]
     kind = "@valkey" if b"valkey_version" in info else "@redis8" if b"redis_version:8" in info else "@redis7"
@@ -129,11 +127,11 @@ def main() -> int:
     parser.add_argument("--commands", type=int, default=100_000, help="for each protocol")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    lot, redis = random.Random(options.seed), Connection(options.redis_port, 2)
+    lot, redis = random.Random(options.seed), Side(options.redis_port, 2)
     known = [template for template in templates(redis) if is_served(template, redis)]
     compared, different, excused = 0, 0, 0
     for protocol in (2, 3):
-        both = [Connection(port, protocol) for port in (options.port, options.redis_port)]
+        both = [Side(port, protocol) for port in (options.port, options.redis_port)]
         age, end = 0, compared + options.commands
         while compared < end:
             steps = [] if age else [[Command(["FLUSHDB"])]]

@@ -5,6 +5,9 @@
 
 VALKEY_SOURCE is an unpacked source archive of Valkey, which is not changed. `tclsh` must be installed. Each unit,
 such as `type/list`, runs in the suite's mode for external servers, against a new node on loopback.
+
+Some tests fail by design: docs/reference/redis-compatibility.md has the causes. The exit code is 1 if a unit ends
+early, or if fewer tests of all units pass than are known to.
 """
 
 from __future__ import annotations
@@ -32,6 +35,8 @@ UNITS = [
     "type/hash", "type/incr", "type/list", "type/list-2", "type/list-3", "type/set", "type/stream",
     "type/stream-cgroups", "type/string", "type/zset",
 ]
+#: Of these units in Valkey 9.1.2. It leaves room for the tests that pass only on an idle machine.
+PASSED_MIN = 2_350
 #: The suite skips these units on external servers, because they need a new one. So many of their blocks run here.
 NEED_A_NEW_SERVER = {"acl": 1, "acl-v2": 2, "pubsubshard": 1}
 SKIPPED_TAGS = ["needs:debug", "needs:repl", "needs:save", "needs:pfdebug", "repl", "slow", "ipv6"]
@@ -154,6 +159,7 @@ def main() -> None:
     if ask(options.port, "PING"):
         parser.error(f"another server listens on port {options.port}, and the suite would empty it: use --port")
     passed_in_all = run_in_all = 0
+    ended_early = []
     with tempfile.TemporaryDirectory() as folder:
         prepare(options.source, Path(folder))
         for unit in options.units:
@@ -163,12 +169,18 @@ def main() -> None:
                 (options.logs / f"{unit.replace('/', '-')}.log").write_text(printed)
             passed = len(re.findall(r"^\[ok\]", printed, re.MULTILINE))
             run = passed + len(re.findall(r"^\[err\]", printed, re.MULTILINE))
-            print(f"{unit:22}{passed:5} of {run:4}{'' if 'The End' in printed else '  (ended early)'}", flush=True)
+            print(f"{unit:22}{passed:5} of {run:4}", flush=True)
+            if "The End" not in printed:
+                print(printed[-2000:], flush=True)
+                ended_early.append(unit)
             passed_in_all += passed
             run_in_all += run
     print(f"{'all':22}{passed_in_all:5} of {run_in_all:4}")
-    if not passed_in_all:
-        sys.exit("no test has passed")
+    if ended_early:
+        sys.exit(f"FAILED: ended early: {', '.join(ended_early)}")
+    passed_min = PASSED_MIN if options.units == UNITS else 1
+    if passed_in_all < passed_min:
+        sys.exit(f"FAILED: {passed_in_all} tests have passed, and at least {passed_min} should")
 
 
 if __name__ == "__main__":

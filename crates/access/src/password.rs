@@ -13,8 +13,7 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
-use argon2::{Algorithm, Argon2, Params, Version};
+use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
 use sha2::{Digest, Sha256};
 
 use crate::user::User;
@@ -80,8 +79,10 @@ impl Secret {
         let made = || {
             let params = Params::new(memory_kib, rounds, 1, None).ok()?;
             let argon = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-            let salt = SaltString::encode_b64(&salt).ok()?;
-            let hash = argon.hash_password(sha256_hex.as_bytes(), &salt).ok()?;
+
+            let hash = argon
+                .hash_password_with_salt(sha256_hex.as_bytes(), &salt)
+                .ok()?;
             Some(hash.to_string())
         };
         // These parameters are allowed; should they not be, no password matches an empty secret.

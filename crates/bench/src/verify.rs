@@ -127,7 +127,7 @@ impl Ledger {
 
     fn try_claim(&self, key: u64) -> Option<(u64, Stamp)> {
         let entry = self.entries.get(key as usize)?;
-        let taken = entry.fetch_update(Ordering::AcqRel, Ordering::Acquire, |entry| {
+        let taken = entry.try_update(Ordering::AcqRel, Ordering::Acquire, |entry| {
             let issued = (entry & !BUSY) >> ISSUED_SHIFT;
             let is_free = entry & BUSY == 0 && issued < SEQUENCE_MAX;
             is_free.then(|| BUSY | (issued + 1) << ISSUED_SHIFT | (entry & ACKED))

@@ -1,6 +1,7 @@
 //! Hosts and ports, as users write them.
 
 use std::net::IpAddr;
+use std::ops::Range;
 
 /// An address as `host:port`. `6379` and `:6379` stand for that port on the loopback address.
 pub fn with_host(text: &str) -> String {
@@ -8,6 +9,16 @@ pub fn with_host(text: &str) -> String {
         Ok(port) => format!("127.0.0.1:{port}"),
         Err(_) => text.to_owned(),
     }
+}
+
+/// Where the password is in `scheme://user:password@host`, or in `scheme://password@host`.
+pub fn password_of_url(word: &[u8]) -> Option<Range<usize>> {
+    let separator = b"://";
+    let mut windows = word.windows(separator.len());
+    let start = windows.position(|window| window == separator)? + separator.len();
+    let end = start + word[start..].iter().rposition(|byte| *byte == b'@')?;
+    let colon = word[start..end].iter().position(|byte| *byte == b':');
+    Some(colon.map_or(start, |colon| start + colon + 1)..end)
 }
 
 /// The host of `host:port`, without brackets.

@@ -203,6 +203,7 @@ mod tests {
         run("client alice", dir.path()).unwrap();
         for name in ["a", "alice"] {
             let keyring = Keyring::open(Files {
+                requires_tls_1_3: false,
                 certificate: dir.path().join(format!("{name}.crt")),
                 key: dir.path().join(format!("{name}.key")),
                 authority: Some(dir.path().join("ca.crt")),

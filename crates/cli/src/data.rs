@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use clap::Args;
+use mds_http::Keyspace;
 use mds_http::bodies::{PageBody, RecordBody, ReplicasBody, WrittenBody};
 use mds_http::{percent_decode, percent_encode};
 use mds_types::Version;
@@ -15,7 +16,7 @@ use serde::Serialize;
 use ureq::http::{Method, StatusCode};
 
 use super::NodeArgs;
-use super::keyspace::{DATABASE_0_UNCHANGED, KeyspaceArgs, TRY_DATABASE_0};
+use super::keyspace::{KeyspaceArgs, OtherKeyspace, default_of};
 use crate::client::{Call, Client, ClientError, Reply};
 use crate::output::{self, Failure};
 
@@ -167,16 +168,29 @@ pub(super) fn with_patience(call: Call<'_>, timeout_ms: Option<u32>) -> Call<'_>
     }
 }
 
-/// Whether database 0 has a key.
-pub(super) fn is_in_database_0(client: &Client, key: &OsString) -> bool {
-    exists(client, key, Some(0))
+/// Where else the key is, for a command that names no keyspace.
+pub(super) fn elsewhere(
+    client: &Client,
+    key: &OsString,
+    keyspace: KeyspaceArgs,
+) -> Option<OtherKeyspace> {
+    if keyspace.db.is_some() {
+        return None;
+    }
+    let other = OtherKeyspace::of(&replicas_of(client, key, None)?);
+    exists(client, key, Some(other.0)).then_some(other)
 }
 
 /// It asks the replicas, so that nothing is repaired.
-fn exists(client: &Client, key: &OsString, database: Option<u8>) -> bool {
-    let path = key_path_under("/v1/replicas/", key, &[("db", text(database))]);
-    let found = client.get::<ReplicasBody>(&path);
-    found.is_ok_and(|found| found.replicas.iter().any(|one| one.state == "value"))
+fn exists(client: &Client, key: &OsString, keyspace: Option<Keyspace>) -> bool {
+    let reply = replicas_of(client, key, keyspace);
+    let found = reply.and_then(|reply| reply.json::<ReplicasBody>().ok());
+    found.is_some_and(|found| found.replicas.iter().any(|one| one.state == "value"))
+}
+
+fn replicas_of(client: &Client, key: &OsString, keyspace: Option<Keyspace>) -> Option<Reply> {
+    let path = key_path_under("/v1/replicas/", key, &[("db", text(keyspace))]);
+    client.call(&Call::get(path)).ok()
 }
 
 /// Runs `get`.
@@ -190,8 +204,8 @@ pub fn get(args: &GetArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     let reply = client.call(&with_patience(call, args.timeout_ms))?;
     let is_absent = reply.status == StatusCode::NOT_FOUND;
-    if is_absent && args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
-        output::note(TRY_DATABASE_0);
+    if is_absent && let Some(other) = elsewhere(&client, &args.key, args.keyspace) {
+        output::note(other.has_a_match());
     }
     let reply = reply.success()?;
     if args.node.json {
@@ -203,7 +217,7 @@ pub fn get(args: &GetArgs) -> Result<(), Failure> {
             expires_at_ms: reply
                 .header("x-mds-expires-at-ms")
                 .and_then(|ms| ms.parse().ok()),
-            database: args.keyspace.db.unwrap_or_default().database(),
+            database: args.keyspace.db.unwrap_or(default_of(&reply)).database(),
             kind: Some(reply.header("x-mds-type").unwrap_or("string").to_owned()),
             ..RecordBody::default()
         };
@@ -217,8 +231,8 @@ pub fn get(args: &GetArgs) -> Result<(), Failure> {
 
 /// `put` by the name of Redis' command, whose users expect database 0.
 pub fn set(args: &PutArgs) -> Result<(), Failure> {
-    put(args)?;
-    if args.keyspace.db.is_none() {
+    let reply = store(args)?;
+    if args.keyspace.db.is_none() && default_of(&reply) == Keyspace::Cluster {
         output::note("this is a key of the Cluster port: for the single-Redis port, add --db 0");
     }
     Ok(())
@@ -226,6 +240,14 @@ pub fn set(args: &PutArgs) -> Result<(), Failure> {
 
 /// Runs `put`.
 pub fn put(args: &PutArgs) -> Result<(), Failure> {
+    store(args)?;
+    if let Some(other) = elsewhere(&args.node.client()?, &args.key, args.keyspace) {
+        output::note(other.is_unchanged());
+    }
+    Ok(())
+}
+
+fn store(args: &PutArgs) -> Result<Reply, Failure> {
     let value = match &args.value {
         Some(value) => value.clone().into_vec(),
         None => match read_value(std::io::stdin().lock())? {
@@ -265,17 +287,18 @@ pub fn del(args: &DelArgs) -> Result<(), Failure> {
     let call = Call::new(Method::DELETE, key_path(&args.key, &parameters));
     let call = only_if_version(call, args.if_version);
     let client = args.node.client()?;
-    if args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
+    if let Some(other) = elsewhere(&client, &args.key, args.keyspace) {
         if args.write.retry_token.is_none() && !exists(&client, &args.key, None) {
             // A replica that has not answered may have the key.
             write_answer(&args.node, &with_patience(call, args.write.timeout_ms))?;
             return Err(Failure::not_found(format!(
-                "the Cluster port has no such key, but {TRY_DATABASE_0}"
+                "there is no such key, but {}",
+                other.has_a_match()
             )));
         }
-        output::note(DATABASE_0_UNCHANGED);
+        output::note(other.is_unchanged());
     }
-    write(call, &args.write, &args.node)
+    write(call, &args.write, &args.node).map(drop)
 }
 
 fn only_if_version(call: Call<'_>, version: Option<Version>) -> Call<'_> {
@@ -285,15 +308,17 @@ fn only_if_version(call: Call<'_>, version: Option<Version>) -> Call<'_> {
     }
 }
 
-fn write(call: Call<'_>, args: &WriteArgs, node: &NodeArgs) -> Result<(), Failure> {
+fn write(call: Call<'_>, args: &WriteArgs, node: &NodeArgs) -> Result<Reply, Failure> {
     let call = match &args.retry_token {
         Some(token) => call.header("idempotency-key", token.clone()),
         None => call,
     };
-    let written: WrittenBody = write_answer(node, &with_patience(call, args.timeout_ms))?.json()?;
+    let reply = write_answer(node, &with_patience(call, args.timeout_ms))?;
+    let written: WrittenBody = reply.json()?;
     let WrittenBody { acked, version } = &written;
     let text = format!("ok, on {acked} replicas, version {version}");
-    output::json_or_line(node.json, &written, text)
+    output::json_or_line(node.json, &written, text)?;
+    Ok(reply)
 }
 
 /// The answer to a write that succeeded.
@@ -386,11 +411,12 @@ pub fn scan(args: &ScanArgs) -> Result<(), Failure> {
             break;
         }
     }
-    // Without --db, the prefix is that of the stored key.
     if records.is_empty() && args.keyspace.db.is_none() && !prefix.is_empty() {
-        let page = client.get::<PageBody>(&format!("/v1/list?db=0&limit=1&prefix={prefix}"));
+        let path = format!("/v1/list?limit=1&prefix={prefix}");
+        let other = OtherKeyspace::of(&client.call(&Call::get(path.clone()))?);
+        let page = client.get::<PageBody>(&format!("{path}&db={}", other.0));
         if page.is_ok_and(|page| !page.records.is_empty()) {
-            output::note(TRY_DATABASE_0);
+            output::note(other.has_a_match());
         }
     }
     if args.node.json {

@@ -22,12 +22,12 @@ pub struct DatabaseArgs {
     /// Database number, 0 to 15; omit it to show all databases
     #[arg(value_parser = clap::value_parser!(u8).range(0..=15))]
     number: Option<u8>,
-    /// Make the database a cache with this size limit, such as 500MB or 1.5GiB; it evicts keys
-    /// above the limit
+    /// Size limit, such as 500MB or 1.5GiB; above it the database evicts keys, or refuses writes
     #[arg(long, value_name = "SIZE", requires = "number", value_parser = size)]
     bytes_max: Option<u64>,
     /// With volatile-lru, only keys with a TTL count against the limit and are evicted; with
-    /// allkeys-lru, all keys [default: the database's policy, or allkeys-lru]
+    /// allkeys-lru, all keys; with noeviction, writes that add data get OOM and nothing is evicted
+    /// [default: the database's policy, or allkeys-lru]
     #[arg(long, requires = "bytes_max", conflicts_with = "unbounded", value_parser = policy)]
     policy: Option<EvictionPolicy>,
     /// Remove the size limit, so that the database keeps all keys
@@ -43,9 +43,14 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 fn policy(text: &str) -> Result<EvictionPolicy, &'static str> {
-    let mut known = [EvictionPolicy::AllKeys, EvictionPolicy::Volatile].into_iter();
+    let mut known = [
+        EvictionPolicy::AllKeys,
+        EvictionPolicy::Volatile,
+        EvictionPolicy::NoEviction,
+    ]
+    .into_iter();
     let found = known.find(|policy| policy.name() == text);
-    found.ok_or("expected allkeys-lru or volatile-lru")
+    found.ok_or("expected allkeys-lru, volatile-lru or noeviction")
 }
 
 /// One row of the output. Keys and bytes are none if the database was not counted.
@@ -96,6 +101,9 @@ pub fn database(args: &DatabaseArgs) -> Result<(), Failure> {
                 mds_units::size_text(bytes),
                 "least recently used with a TTL",
             ),
+            Some(bytes) if limit.policy == Some(EvictionPolicy::NoEviction) => {
+                (mds_units::size_text(bytes), "nothing: writes get OOM")
+            }
             Some(bytes) => (mds_units::size_text(bytes), "least recently used"),
             None => ("none".to_owned(), "nothing"),
         };

@@ -8,8 +8,8 @@ use mds_units as units;
 use ureq::http::Method;
 
 use super::NodeArgs;
-use super::data::{is_in_database_0, key_path_under, text, with_patience, write_answer};
-use super::keyspace::{DATABASE_0_UNCHANGED, KeyspaceArgs};
+use super::data::{elsewhere, key_path_under, text, with_patience, write_answer};
+use super::keyspace::KeyspaceArgs;
 use crate::client::{Call, ClientError};
 use crate::output::{self, Failure};
 
@@ -45,8 +45,8 @@ pub fn incr(args: &IncrArgs) -> Result<(), Failure> {
     let path = key_path_under("/v1/incr/", &args.key, &parameters);
     let call = with_patience(Call::new(Method::POST, path).body(b""), args.timeout_ms);
     let reply = write_answer(&args.node, &call)?;
-    if args.keyspace.db.is_none() && is_in_database_0(&args.node.client()?, &args.key) {
-        output::note(DATABASE_0_UNCHANGED);
+    if let Some(other) = elsewhere(&args.node.client()?, &args.key, args.keyspace) {
+        output::note(other.is_unchanged());
     }
     let body = String::from_utf8_lossy(&reply.body);
     match digits(&body) {

@@ -2,25 +2,58 @@
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches};
-use mds_http::Keyspace;
+use mds_http::{DEFAULT_DB_HEADER, Keyspace};
 
-use crate::client::{Login, LoginArgs, RedisUrl};
+use crate::client::{Login, LoginArgs, RedisUrl, Reply};
 
 /// Names the database for all commands of a shell.
 pub const DB_VARIABLE: &str = "MYDATASTORE_DB";
 
-/// What a command adds if it found nothing without `--db`, but would have in database 0.
-pub(super) const TRY_DATABASE_0: &str =
-    "database 0 of the single-Redis port has a match: add --db 0";
+/// Of database 0 and the keys of the Cluster port, the one that is not the cluster's default.
+#[derive(Clone, Copy)]
+pub(super) struct OtherKeyspace(pub(super) Keyspace);
 
-/// What a command adds that changes a key without `--db`, if database 0 has one of that name.
-pub(super) const DATABASE_0_UNCHANGED: &str = "this changes a key of the Cluster port. To change \
-    the key of this name in database 0 of the single-Redis port, add --db 0";
+impl OtherKeyspace {
+    pub(super) fn of(reply: &Reply) -> OtherKeyspace {
+        OtherKeyspace(match default_of(reply) {
+            Keyspace::Cluster => Keyspace::Database(0),
+            Keyspace::Database(_) => Keyspace::Cluster,
+        })
+    }
+
+    fn name(self) -> &'static str {
+        match self.0 {
+            Keyspace::Cluster => "the Cluster port",
+            Keyspace::Database(_) => "database 0 of the single-Redis port",
+        }
+    }
+
+    /// What a command adds if it found nothing without `--db`, but would have here.
+    pub(super) fn has_a_match(self) -> String {
+        format!("{} has a match: add --db {}", self.name(), self.0)
+    }
+
+    /// What a command adds that changes a key without `--db`, if there is one of that name here.
+    pub(super) fn is_unchanged(self) -> String {
+        let name = self.name();
+        format!(
+            "{name} has another key of this name. To change that one, add --db {}",
+            self.0
+        )
+    }
+}
+
+/// The default keyspace of the cluster that has sent this reply.
+pub(super) fn default_of(reply: &Reply) -> Keyspace {
+    let named = reply.header(DEFAULT_DB_HEADER);
+    named.and_then(|text| text.parse().ok()).unwrap_or_default()
+}
 
 /// The option of the commands that name keys.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct KeyspaceArgs {
     /// Database of the single-Redis port, 0 to 15, or `cluster` for the keys of the Cluster port
+    /// [default: the cluster's, which is 0 if `start` has created it]
     #[arg(long, env = DB_VARIABLE, value_name = "DB")]
     pub(super) db: Option<Keyspace>,
 }

@@ -26,6 +26,7 @@ pub mod level;
 pub mod location;
 mod members;
 pub mod output;
+mod plan;
 pub mod profile;
 pub mod redis;
 pub mod reform;

@@ -7,8 +7,8 @@ use clap::Args;
 use mds_http::bodies::{ReplicaBody, ReplicasBody};
 
 use super::NodeArgs;
-use super::data::{is_in_database_0, key_path_under, shown};
-use super::keyspace::{KeyspaceArgs, TRY_DATABASE_0};
+use super::data::{elsewhere, key_path_under, shown};
+use super::keyspace::KeyspaceArgs;
 use crate::output::{self, Failure, good_or_bad};
 
 /// Letters of a value that are shown to people; JSON has more.
@@ -32,8 +32,8 @@ pub fn replicas(args: &ReplicasArgs) -> Result<ExitCode, Failure> {
     let found: ReplicasBody = client.get(&path)?;
     output::json_or_show(args.node.json, &found, show)?;
     let is_absent = found.replicas.iter().all(|one| one.state == "absent");
-    if is_absent && args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
-        output::note(TRY_DATABASE_0);
+    if is_absent && let Some(other) = elsewhere(&client, &args.key, args.keyspace) {
+        output::note(other.has_a_match());
     }
     verdict(&found)
 }

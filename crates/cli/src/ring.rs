@@ -1,5 +1,5 @@
-//! Changes of the ring: `join`, `leave`, `replace`, `remove`, `reweigh`, `quorums`, `exclude`,
-//! `transition`.
+//! Changes of the ring: `plan`, its short forms `join`, `leave`, `replace`, `remove`, `reweigh`,
+//! `rezone` and `quorums`, and `exclude` and `transition`.
 //!
 //! They are asked for and followed by [`client`](crate::client): each request has a name, by
 //! `--request` or drawn.
@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use mds_http::bodies::{QuorumValue, ReplicasValue, RingChangeBody, TransitionBody};
+use mds_http::bodies::{NodesValue, QuorumValue, ReplicasValue, RingChangeBody, TransitionBody};
 use mds_types::Replication;
 
 use super::NodeArgs;
@@ -29,6 +29,71 @@ pub(super) struct AskArgs {
     node: NodeArgs,
 }
 
+/// The refusals of a plan that are overruled.
+#[derive(Args, Debug)]
+struct AllowArgs {
+    /// Proceed even if the data seems not to fit; copying still pauses near the disk reserve
+    #[arg(long)]
+    allow_full_disks: bool,
+    /// Proceed even if the few nodes of one zone would store every partition
+    #[arg(long)]
+    allow_uneven: bool,
+}
+
+/// The options of the short forms of `plan`.
+#[derive(Args, Debug)]
+struct ShortArgs {
+    /// Show the plan of the change, and change nothing
+    #[arg(long, conflicts_with_all = ["wait", "request"])]
+    dry_run: bool,
+    #[command(flatten)]
+    allow: AllowArgs,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Arguments of `plan`.
+#[derive(Args, Debug)]
+pub struct PlanArgs {
+    /// Waiting nodes that join
+    #[arg(long, value_name = "NODE", num_args = 1..)]
+    join: Vec<String>,
+    /// Running nodes that hand over their data and leave
+    #[arg(long, value_name = "NODE", num_args = 1..)]
+    leave: Vec<String>,
+    /// Permanently failed nodes that are removed
+    #[arg(long, value_name = "NODE", num_args = 1..)]
+    remove: Vec<String>,
+    /// New weights
+    #[arg(long, value_name = "NODE=WEIGHT", num_args = 1.., value_parser = weight_of)]
+    weight: Vec<(String, u32)>,
+    /// Give each node the zone of its setting
+    #[arg(long)]
+    rezone: bool,
+    /// Number of replicas of each key (N), or one for each region [default: unchanged]
+    #[arg(long, value_name = "N")]
+    n: Option<ReplicasValue>,
+    /// Read quorum (R) [default: unchanged, or a majority with --n]
+    #[arg(long, value_name = "R")]
+    r: Option<QuorumValue>,
+    /// Write quorum (W) [default: unchanged, or a majority with --n]
+    #[arg(long, value_name = "W")]
+    w: Option<QuorumValue>,
+    /// Make the change, if the ring still has the version that the plan has shown
+    #[arg(long, value_name = "VERSION")]
+    apply: Option<u64>,
+    /// Proceed even if a removed node appears to be alive, or data may be lost
+    #[arg(long)]
+    force: bool,
+    /// With --force, proceed even if a database may be inconsistent afterwards
+    #[arg(long, requires = "force")]
+    allow_inconsistent: bool,
+    #[command(flatten)]
+    allow: AllowArgs,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
 /// Arguments of `join`.
 #[derive(Args, Debug)]
 pub struct JoinArgs {
@@ -42,11 +107,11 @@ pub struct JoinArgs {
 /// The nodes that join, leave or are removed.
 #[derive(Args, Debug)]
 struct NodesArgs {
-    /// Nodes, by name or ID
+    /// Nodes, by name or ID, or all of a zone as zone:NAME
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
-    ask: AskArgs,
+    short: ShortArgs,
 }
 
 /// Arguments of `leave`.
@@ -96,12 +161,12 @@ pub struct DeadArgs {
 /// Arguments of `replace`.
 #[derive(Args, Debug)]
 pub struct ReplaceArgs {
-    /// The failed node, by name or ID
-    #[arg(value_name = "NODE")]
-    dead: String,
-    /// The waiting node that replaces it
-    #[arg(long, value_name = "NODE")]
-    with: String,
+    /// The failed nodes, by name or ID, or all of a zone as zone:NAME
+    #[arg(required = true, value_name = "NODE")]
+    dead: Vec<String>,
+    /// A waiting node that replaces one of them; repeat it for each
+    #[arg(long, required = true, value_name = "NODE")]
+    with: Vec<String>,
     /// Proceed even if the failed node appears to be alive, or data may be lost
     #[arg(long)]
     force: bool,
@@ -109,7 +174,7 @@ pub struct ReplaceArgs {
     #[arg(long, requires = "force")]
     allow_inconsistent: bool,
     #[command(flatten)]
-    ask: AskArgs,
+    short: ShortArgs,
 }
 
 /// Arguments of `reweigh`.
@@ -119,7 +184,14 @@ pub struct ReweighArgs {
     #[arg(required = true, value_name = "NODE=WEIGHT", value_parser = weight_of)]
     weights: Vec<(String, u32)>,
     #[command(flatten)]
-    ask: AskArgs,
+    short: ShortArgs,
+}
+
+/// Arguments of `rezone`.
+#[derive(Args, Debug)]
+pub struct RezoneArgs {
+    #[command(flatten)]
+    short: ShortArgs,
 }
 
 /// Arguments of `quorums`.
@@ -138,7 +210,7 @@ pub struct QuorumArgs {
     #[arg(long, value_name = "W")]
     w: Option<QuorumValue>,
     #[command(flatten)]
-    ask: AskArgs,
+    short: ShortArgs,
 }
 
 /// Arguments of `transition`.
@@ -178,10 +250,39 @@ fn weight_of(text: &str) -> Result<(String, u32), String> {
     Ok((node.to_owned(), weight))
 }
 
+/// Runs `plan`.
+pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
+    let body = args.allow.added_to(RingChangeBody {
+        join: args.join.clone(),
+        leave: args.leave.clone(),
+        remove: args.remove.clone(),
+        weights: args.weight.iter().cloned().collect(),
+        rezone: args.rezone,
+        n: args.n.clone(),
+        r: args.r,
+        w: args.w,
+        ring_version: args.apply,
+        force: args.force,
+        allow_inconsistent: args.allow_inconsistent,
+        ..asking("change")
+    });
+    if args.apply.is_some() {
+        return run(body, &args.ask);
+    }
+    if args.ask.wait || args.ask.request.is_some() {
+        return Err(Failure::usage(
+            "--wait and --request need --apply: a plan alone changes nothing",
+        ));
+    }
+    crate::plan::show(&args.ask.node.client()?, &body, args.ask.node.json)
+}
+
 /// Runs `join`.
 pub fn join(args: &JoinArgs) -> Result<(), Failure> {
     of_nodes("join", &args.joining, args.n.clone())?;
-    super::status::note_too_few_replicas(&args.joining.ask.node.client()?);
+    if !args.joining.short.dry_run {
+        super::status::note_too_few_replicas(&args.joining.short.ask.node.client()?);
+    }
     Ok(())
 }
 
@@ -196,7 +297,7 @@ fn of_nodes(action: &str, args: &NodesArgs, n: Option<ReplicasValue>) -> Result<
         n,
         ..asking(action)
     };
-    run(body, &args.ask)
+    run_short(body, &args.short)
 }
 
 /// Runs `remove`.
@@ -208,7 +309,7 @@ pub fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         allow_inconsistent: args.allow_inconsistent,
         ..asking("remove")
     };
-    run(body, &args.dead.ask)
+    run_short(body, &args.dead.short)
 }
 
 /// Runs `exclude`.
@@ -224,14 +325,18 @@ pub fn exclude(args: &DeadArgs) -> Result<(), Failure> {
 
 /// Runs `replace`.
 pub fn replace(args: &ReplaceArgs) -> Result<(), Failure> {
+    let with = match &args.with[..] {
+        [one] => NodesValue::One(one.clone()),
+        several => NodesValue::Several(several.to_vec()),
+    };
     let body = RingChangeBody {
-        nodes: vec![args.dead.clone()],
-        with: Some(args.with.clone()),
+        nodes: args.dead.clone(),
+        with: Some(with),
         force: args.force,
         allow_inconsistent: args.allow_inconsistent,
         ..asking("replace")
     };
-    run(body, &args.ask)
+    run_short(body, &args.short)
 }
 
 /// Runs `reweigh`.
@@ -241,7 +346,12 @@ pub fn reweigh(args: &ReweighArgs) -> Result<(), Failure> {
         weights,
         ..asking("reweigh")
     };
-    run(body, &args.ask)
+    run_short(body, &args.short)
+}
+
+/// Runs `rezone`.
+pub fn rezone(args: &RezoneArgs) -> Result<(), Failure> {
+    run_short(asking("rezone"), &args.short)
 }
 
 /// Runs `quorums`.
@@ -252,7 +362,7 @@ pub fn quorums(args: &QuorumArgs) -> Result<(), Failure> {
         w: args.w,
         ..asking("quorums")
     };
-    run(body, &args.ask)
+    run_short(body, &args.short)
 }
 
 /// Runs `transition`.
@@ -282,6 +392,24 @@ fn asking(action: &str) -> RingChangeBody {
     }
 }
 
+impl AllowArgs {
+    fn added_to(&self, body: RingChangeBody) -> RingChangeBody {
+        RingChangeBody {
+            allow_full_disks: self.allow_full_disks,
+            allow_uneven: self.allow_uneven,
+            ..body
+        }
+    }
+}
+
+fn run_short(body: RingChangeBody, args: &ShortArgs) -> Result<(), Failure> {
+    let body = args.allow.added_to(body);
+    if args.dry_run {
+        return crate::plan::show(&args.ask.node.client()?, &body, args.ask.node.json);
+    }
+    run(body, &args.ask)
+}
+
 fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     body.request.clone_from(&args.request);
@@ -290,7 +418,7 @@ fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<(), Failure> {
         .n
         .as_ref()
         .is_some_and(|n| matches!(n.0, Replication::ByRegion(_)));
-    let may_move_primary = sets_regions && matches!(&*body.action, "quorums" | "join");
+    let may_move_primary = sets_regions && matches!(&*body.action, "quorums" | "join" | "change");
     let (request, mut now) = change_ring(&client, body)?;
     let request = request.or_else(|| now.request.clone());
     if args.wait {

@@ -4,7 +4,7 @@ mod verdict;
 
 use std::time::{Duration, Instant};
 
-use mds_health::{Finding, Health, Level, NodeState, RestartAnswer};
+use mds_health::{Finding, Health, Level, NodeState, RestartAnswer, ZoneHealth};
 use mds_http::bodies::{MemberBody, StatusBody};
 use mds_units as units;
 use serde::Serialize;
@@ -37,7 +37,8 @@ pub struct StatusArgs {
     /// Give the cluster's health as the exit code
     #[arg(long, conflicts_with = "wait")]
     check: bool,
-    /// Wait until this node may be restarted; without a name or ID, until every node may
+    /// Wait until this node may be restarted, or all nodes of zone:NAME together; without a name or
+    /// ID, until every node may
     #[arg(long, value_name = "NODE")]
     wait: Option<Option<String>>,
     /// The longest wait, in milliseconds or with a unit, such as `10m`
@@ -73,10 +74,12 @@ fn wait(args: &StatusArgs, client: &Client, name: Option<&str>) -> Result<(), Fa
     let mut last_note = String::new();
     loop {
         let failure = match poll(client)? {
-            Ok((status, health)) => match verdict::obstacle(&health.nodes, name)? {
-                Some(why) => Failure::not_found(why),
-                None => return show(args, &status, Ok(&health)),
-            },
+            Ok((status, health)) => {
+                match verdict::obstacle(&verdict::units(&health, name), name)? {
+                    Some(why) => Failure::not_found(why),
+                    None => return show(args, &status, Ok(&health)),
+                }
+            }
             Err(why) => unknown_health(why),
         };
         if began.elapsed() >= Duration::from_millis(args.timeout) {
@@ -144,6 +147,12 @@ fn show(
         output::line(format!("backup   {}", continuous(backup)))?;
     }
     let health = health.ok();
+    if let Some(zones) = health
+        .map(|health| &health.zones)
+        .filter(|zones| !zones.is_empty())
+    {
+        output::line(format!("zones    {}", zone_losses(zones)))?;
+    }
     for node in health.iter().flat_map(|health| &health.nodes) {
         if let Some(progress) = node.copying {
             output::line(format!("copy     to {}: {progress}", node.label))?;
@@ -170,6 +179,24 @@ fn show(
         output::line(explained(finding))?;
     }
     Ok(())
+}
+
+/// What the loss of each zone would stop.
+fn zone_losses(zones: &[ZoneHealth]) -> String {
+    let without = |what: &str, is_needed: fn(&ZoneHealth) -> bool| {
+        let needed = zones.iter().filter(|zone| is_needed(zone));
+        let names = Vec::from_iter(needed.map(|zone| zone.name.as_str()));
+        (!names.is_empty()).then(|| format!("{what} without {}", names.join(" or ")))
+    };
+    let losses = [
+        without("requests fail", |zone| zone.is_needed_by_requests),
+        without("Raft has no majority", |zone| zone.is_needed_by_raft),
+    ];
+    let losses = Vec::from_iter(losses.into_iter().flatten());
+    if losses.is_empty() {
+        return format!("{}; the cluster survives the loss of any one", zones.len());
+    }
+    format!("{}; {}", zones.len(), losses.join("; "))
 }
 
 fn continuous(backup: &mds_transfer::follower::Status) -> String {

@@ -30,7 +30,7 @@ use mds_types::slot::partition_of;
 use serde::Serialize;
 
 use super::NodeArgs;
-use super::keyspace::KeyspaceArgs;
+use super::keyspace::{KeyspaceArgs, default_of};
 use super::members::{Silent, ask_each};
 use crate::client::Client;
 use crate::output::{self, Failure, good_or_bad};
@@ -94,7 +94,8 @@ enum Verdict {
 pub fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let client = args.node.client()?;
     let ring: RingBody = client.get("/v1/ring")?;
-    let keyspace = args.keyspace.db.unwrap_or_default();
+    let default = default_of(&client.call(&crate::client::Call::get("/health"))?);
+    let keyspace = args.keyspace.db.unwrap_or(default);
     let partition = partition_asked(&args.partition, keyspace, ring.partition_count)?;
     let members: MembersBody = client.get("/v1/members")?;
     let found = wait::until(

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mds_raft::state::PlannedChange;
 use mds_raft::state::{Quorums, RingChange};
 use mds_types::{ClusterConfig, ClusterId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
@@ -134,6 +135,47 @@ pub enum RingRequest {
         /// The keys that it evicts.
         policy: mds_types::EvictionPolicy,
     },
+    /// Choose the default keyspace.
+    SetDefaultKeyspace {
+        /// The keyspace.
+        chosen: crate::state::DefaultKeyspace,
+        /// Whether it overrules an earlier choice.
+        replaces: bool,
+    },
+    /// Let a Redis replica get a copy, unless a load has replaced its data.
+    AdmitRedisReplica(crate::state::RedisLink),
+    /// Note that a load has replaced a database in this epoch.
+    NoteReplacement(mds_types::Epoch),
+    /// A change with the parts that need feature level 16.
+    Planned(PlannedChange),
+    /// Note values that a member's configuration has set.
+    Declare(Vec<crate::state::Declaration>),
+}
+
+impl RingRequest {
+    /// The ring change that it begins, if it begins one.
+    pub fn planned(&self) -> Option<PlannedChange> {
+        let mut change = RingChange::default();
+        match self.clone() {
+            RingRequest::Join { nodes } => change.join = nodes,
+            RingRequest::Leave { nodes } => change.leave = nodes,
+            RingRequest::Replace { dead, with, forced } => {
+                change.join.insert(with);
+                change.remove_dead.insert(dead);
+                change.forced = forced;
+            }
+            RingRequest::Remove { node, forced } => {
+                change.remove_dead.insert(node);
+                change.forced = forced;
+            }
+            RingRequest::Reweigh { weights } => change.reweigh = weights,
+            RingRequest::ChangeQuorums(quorums) => change.quorums = Some(quorums),
+            RingRequest::Change(several) => change = several,
+            RingRequest::Planned(planned) => return Some(planned),
+            _ => return None,
+        }
+        Some(change.into())
+    }
 }
 
 /// The answer to an administrator.

@@ -4,6 +4,7 @@ use std::io;
 
 use mds_disk::Disk;
 use mds_disk::datadir::{RAFT_DIR, RAFT_WITNESS};
+use mds_raft::binary;
 use mds_raft::state::NewMember;
 use mds_raft::whole_file;
 use mds_types::format::NEWER;
@@ -80,7 +81,7 @@ impl BootstrapPlan {
             true => PLAN_FORMAT_1,
             false => PLAN_FORMAT_2,
         };
-        let bytes = postcard::to_extend(self, vec![format]).map_err(invalid)?;
+        let bytes = binary::with_prefix(&[format], self).map_err(invalid)?;
         whole_file::write(disk, RAFT_DIR, PLAN_FILE, &bytes)
     }
 }
@@ -118,7 +119,7 @@ impl Abandoned {
         self.0.push(cluster);
         let forgotten = self.0.len().saturating_sub(ABANDONED_MAX);
         self.0.drain(..forgotten);
-        let bytes = postcard::to_extend(&self.0, vec![ABANDONED_FORMAT_1]).map_err(invalid)?;
+        let bytes = binary::with_prefix(&[ABANDONED_FORMAT_1], &self.0).map_err(invalid)?;
         whole_file::write(disk, RAFT_DIR, ABANDONED_FILE, &bytes)
     }
 

@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use mds_raft::Chain;
 use mds_raft::state::{
-    Access, Blocker, ClusterState, GOES_OVER, Obstacle, REMOVED, RequestFate, start_number_used,
+    Access, Blocker, ClusterState, GOES_OVER, Obstacle, PlannedChange, REMOVED, RequestFate,
+    start_number_used,
 };
 pub use mds_raft::state::{MemberStage, MemberView};
 use mds_types::{
     ClusterConfig, ClusterId, Epoch, EpochFloors, EvictionPolicy, FeatureLevel, MemberInfo, NodeId,
-    RequestId, RingStage, Rings, Topology, TopologyVersion,
+    RequestId, Ring, RingStage, Rings, Topology, TopologyVersion,
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,12 @@ pub struct ClusterView {
     pub has_lost_members: bool,
     /// The ring changes that have excluded so many members that records may have been lost.
     pub lossy_changes: u64,
+    /// The keyspace of requests that name none, if one is chosen.
+    pub default_keyspace: Option<crate::state::DefaultKeyspace>,
+    /// See [`ClusterState::declarations`].
+    pub declarations: Arc<crate::state::Declarations>,
+    /// See [`ClusterState::redis_replicas`].
+    pub redis_replicas: crate::state::RedisReplicas,
     /// The agreed configuration, once the cluster is born and this node has learnt it.
     pub config: Option<ClusterConfig>,
     /// The epoch, as this node last heard.
@@ -55,6 +62,8 @@ pub struct ClusterView {
     pub bounds: BTreeMap<u8, u64>,
     /// Those of them that evict only keys with a TTL.
     pub volatile_databases: BTreeSet<u8>,
+    /// The size limits that refuse writes and evict nothing, in bytes.
+    pub size_caps: BTreeMap<u8, u64>,
     /// The cluster's settings.
     pub settings: crate::state::Settings,
     /// The keyspaces that are closed to clients while they are loaded.
@@ -179,6 +188,8 @@ pub struct RaftStatus {
     /// Over all entries up to that one: the same on every node that has applied as many. None
     /// before the first entry, and behind a snapshot of a version that did not keep it.
     pub chain: Option<Chain>,
+    /// Whether the leader has another chain at the same index.
+    pub has_diverged: bool,
     /// Voters.
     pub voters: Vec<NodeId>,
 }
@@ -201,7 +212,34 @@ impl TransitionView {
 }
 
 impl ClusterView {
-    /// The size limit of a database in bytes and its policy, if it has a limit.
+    /// The ring that a change would lead to.
+    ///
+    /// # Errors
+    /// Why the change is not possible.
+    pub fn ring_after(&self, planned: &PlannedChange) -> Result<Ring, String> {
+        let mut state = ClusterState {
+            config: self.config.clone(),
+            topology: Topology::clone(&self.topology),
+            members: self.members.clone(),
+            level: self.level,
+            ..ClusterState::default()
+        };
+        state.past.lost = self.rings.lost.clone().unwrap_or_default();
+        let (topology, config) = state.next_ring(planned)?;
+        Ok(Ring {
+            topology: Arc::new(topology),
+            config,
+        })
+    }
+
+    /// As [`ClusterView::limit_of`], including a limit that evicts nothing.
+    pub fn limit_or_cap_of(&self, database: u8) -> Option<(u64, EvictionPolicy)> {
+        let cap = self.size_caps.get(&database);
+        cap.map(|bytes| (*bytes, EvictionPolicy::NoEviction))
+            .or(self.limit_of(database))
+    }
+
+    /// The size limit of a database in bytes and its policy, if it evicts keys.
     pub fn limit_of(&self, database: u8) -> Option<(u64, EvictionPolicy)> {
         let policy = if self.volatile_databases.contains(&database) {
             EvictionPolicy::Volatile
@@ -214,6 +252,14 @@ impl ClusterView {
     /// Whether this node cannot serve until an administrator runs `level release`.
     pub fn is_held_below_floor(&self) -> bool {
         self.standing == MemberState::AwaitingUpgrade && self.access.holds_level()
+    }
+
+    /// The live nodes of the ring, but no more than a key has replicas.
+    pub fn live_copies(&self) -> usize {
+        let ring = self.topology.members.iter();
+        let alive = ring.filter(|member| self.is_alive(member.node)).count();
+        let replicas = self.config.as_ref().map_or(0, |config| config.replicas);
+        alive.min(replicas.into())
     }
 
     /// Why this node is [`MemberState::AwaitingUpgrade`], and what to do.
@@ -256,9 +302,13 @@ impl ClusterView {
             access: Arc::default(),
             bounds: BTreeMap::new(),
             volatile_databases: BTreeSet::new(),
+            size_caps: BTreeMap::new(),
             former_clusters: Vec::new(),
             has_lost_members: false,
             lossy_changes: 0,
+            default_keyspace: None,
+            declarations: Arc::default(),
+            redis_replicas: Default::default(),
             settings: crate::state::Settings::default(),
             load: None,
             load_prefixes: Vec::new(),

@@ -2,6 +2,7 @@
 //!
 //! The regions share the voters evenly. A vote that is left over goes to the region with the most
 //! replicas, and among equals to the first by name. So node IDs never decide where the majority is.
+//! The zones of a region share its voters evenly too.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -102,7 +103,8 @@ pub(crate) fn choose_voters<'a>(
 }
 
 /// A voter and the candidate that should replace it. The voter's region has at least two more
-/// voters than the candidate's, or one more and a later rank. The `leader` keeps its vote.
+/// voters than the candidate's, or one more and a later rank. Or they are in one region, and the
+/// voter's zone has at least two more. The `leader` keeps its vote.
 pub(crate) fn exchange<'a>(
     regions: &Regions,
     leader: NodeId,
@@ -112,10 +114,20 @@ pub(crate) fn exchange<'a>(
     let taken: Vec<Site<'_>> = voters.iter().map(|(_, site)| *site).collect();
     let with_share = |(node, site): &(NodeId, Site<'_>)| (share(regions, &taken, *site), *node);
     let followers = voters.iter().filter(|(node, _)| *node != leader);
-    let (crowded, old) = followers.map(with_share).max()?;
+    let (crowded, old) = followers.clone().map(with_share).max()?;
     let (sparse, new) = candidates.iter().map(with_share).min()?;
-    let is_better = (sparse.in_region + 1, sparse.rank) < (crowded.in_region, crowded.rank);
-    is_better.then_some((old, new))
+    if (sparse.in_region + 1, sparse.rank) < (crowded.in_region, crowded.rank) {
+        return Some((old, new));
+    }
+    let within_region = |voter: &(NodeId, Site<'_>)| {
+        let (_, (region, _)) = voter;
+        let neighbours = candidates.iter().filter(|(_, (other, _))| other == region);
+        let (sparse, new) = neighbours.map(with_share).min()?;
+        let (crowded, old) = with_share(voter);
+        (sparse.in_zone + 1 < crowded.in_zone).then_some((crowded.in_zone, old, new))
+    };
+    let (_, old, new) = followers.filter_map(within_region).max()?;
+    Some((old, new))
 }
 
 /// `count` of these members, sorted. The `leader` is one of them: Raft takes its first
@@ -200,5 +212,29 @@ mod tests {
             voters.iter().any(|it| it.0 == NodeId(5)),
             "the leader stays"
         );
+    }
+
+    #[test]
+    fn the_votes_follow_the_zones_of_a_cluster_that_has_grown() {
+        for (zones, expected) in [
+            ("aaabcbcbc", "aabbc"),
+            ("aaaaabbcc", "aabbc"),
+            ("aaaaab", "aaaab"),
+            ("aaabbab", "aaabb"),
+            ("aaaaabcde", "abcde"),
+        ] {
+            let member = |index: usize| (NodeId(index as u64), ("", &zones[index..=index]));
+            let mut members = Vec::from_iter((0..zones.len()).map(member));
+            while let Some((old, new)) =
+                exchange(&Regions::NONE, NodeId(0), &members[..5], &members[5..])
+            {
+                let place = |node| members.iter().position(|(other, _)| *other == node);
+                let places = [old, new].map(|node| place(node).unwrap());
+                members.swap(places[0], places[1]);
+            }
+            let mut voting = Vec::from_iter(members[..5].iter().map(|(_, (_, zone))| *zone));
+            voting.sort_unstable();
+            assert_eq!(voting.concat(), expected, "{zones}");
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! checked without knowing its connection: a message from another cluster, an older start or a
 //! copied data directory is dropped.
 
+use mds_raft::binary;
 use mds_raft::state::{Command, Response};
 use mds_raft::{RaftReply, RaftRpc};
 use mds_types::{ClusterId, Epoch, FeatureLevel, IncarnationId, NodeId, RequestId};
@@ -104,6 +105,11 @@ pub(crate) enum Body {
         offset: u64,
         bytes: Vec<u8>,
     },
+    /// The leader's hash chain over the entries that it has applied.
+    LeadersLog {
+        applied: u64,
+        chain: mds_raft::Chain,
+    },
 }
 
 /// A long message.
@@ -180,8 +186,8 @@ impl std::fmt::Display for Proposed {
 }
 
 impl Envelope {
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
-        postcard::to_extend(self, vec![ENVELOPE_FORMAT_2])
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, binary::EncodeError> {
+        binary::with_prefix(&[ENVELOPE_FORMAT_2], self)
     }
 
     /// Reads an envelope; anything else is `None`.

@@ -7,7 +7,8 @@
 //!
 //! 1. Commands that touch less than [`MEASURE_EVERY_BYTES`] are never stopped.
 //! 2. Commands use at most half of the memory that was free at their first measurement. The other
-//!    half is for their replies and results.
+//!    half is for their replies and results. A script counts what it writes, so it has to leave
+//!    only a quarter and that much.
 
 use std::sync::Arc;
 
@@ -27,8 +28,10 @@ pub(crate) struct Headroom {
     /// `None` if there is no limit.
     pub(crate) free: Option<FreeMemory>,
     unmeasured_bytes: usize,
-    /// What has to stay free.
-    floor: Option<usize>,
+    /// What was free at the first measurement.
+    first_free: Option<usize>,
+    /// The size of the results, once a script has written.
+    pub(crate) script_result_bytes: Option<usize>,
     pub(crate) is_exhausted: bool,
 }
 
@@ -50,7 +53,14 @@ impl Headroom {
             return usize::MAX;
         };
         let free = free();
-        free.saturating_sub(*self.floor.get_or_insert(free / 2))
+        free.saturating_sub(self.floor(free))
+    }
+
+    /// What has to stay free.
+    fn floor(&mut self, free: usize) -> usize {
+        let half = *self.first_free.get_or_insert(free) / 2;
+        self.script_result_bytes
+            .map_or(half, |bytes| half.min(half / 2 + bytes))
     }
 
     fn measure(&mut self, bytes: usize, unallocated_bytes: usize) {
@@ -59,7 +69,7 @@ impl Headroom {
         if self.unmeasured_bytes >= MEASURE_EVERY_BYTES {
             self.unmeasured_bytes = 0;
             let free = free();
-            let floor = *self.floor.get_or_insert(free / 2);
+            let floor = self.floor(free);
             self.is_exhausted |= free.saturating_sub(unallocated_bytes) <= floor;
         }
     }
@@ -107,6 +117,18 @@ mod tests {
             let reply = db.run(&words(command));
             assert_eq!(db.is_out_of_memory(), is_stopped, "{command}");
             assert!(is_stopped || reply.is_ok());
+        }
+    }
+
+    #[test]
+    fn a_script_leaves_a_quarter_of_the_free_memory_and_room_for_its_results() {
+        for (script_result_bytes, spare) in [(None, 500), (Some(100), 650), (Some(900), 500)] {
+            let mut headroom = Headroom {
+                free: Some(Arc::new(|| 1_000)),
+                script_result_bytes,
+                ..Headroom::default()
+            };
+            assert_eq!(headroom.spare_bytes(), spare);
         }
     }
 }

@@ -95,7 +95,7 @@ pub use shape::Shape;
 pub use show::{
     Elements, Pages, bytes_in_pages, elements, elements_in_pages, string_length, string_part,
 };
-pub use space::{Growth, OUT_OF_SPACE};
+pub use space::{Growth, OUT_OF_SPACE, OVER_CAP, Shortage};
 pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
 pub use table::{all, find, find_public, lookup};
 pub use types::hash::times::{FieldTimes, key_expiry};
@@ -103,7 +103,9 @@ pub use types::json::{has_ambiguous_json_path, json_text, normalised_json};
 pub use types::keys::{Awaited, Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::replicated::client_stream_commands;
-pub use working_set::{Found, Published, Source, Stored, WorkingSet, check_flush};
+pub use working_set::{
+    Audience, Found, NotListed, Published, Source, Stored, WorkingSet, check_flush,
+};
 
 /// Why a command is refused, as its client hears it.
 pub type Refusal = Cow<'static, str>;

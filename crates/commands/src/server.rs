@@ -114,7 +114,7 @@ pub(crate) const KEYSPACE: &[Spec] = commands! { Generic:
     "RANDOMKEY" 1 [READONLY DEFERRED] NO_KEYS,
         "Returns a random key; not all keys are equally likely", handler: Handler::RandomKey;
     "WAIT" 3 [DEFERRED] NO_KEYS,
-        "Returns at once how many other replicas have this connection's last write, at least",
+        "Waits for the Redis replica, or else counts the other nodes with the last write",
         handler: Handler::Wait, categories: &[Acl::CONNECTION];
     "WAITAOF" 4 [BLOCKING DEFERRED] NO_KEYS,
         "Returns at once how many replicas have synced this connection's last write, at least",
@@ -301,13 +301,14 @@ pub(crate) const SERVER: &[Spec] = commands! { Server:
     "MONITOR" 1 [ADMIN NOSCRIPT ANYTIME] NO_KEYS, "Streams the commands of this node's clients",
         handler: Handler::Monitor;
     "SAVE" 1 [ADMIN NOSCRIPT] NO_KEYS,
-        "Confirms that acknowledged writes are on disk; writes no RDB file", handler: Handler::Save;
-    "BGSAVE" -1 [ADMIN NOSCRIPT DEFERRED] NO_KEYS, "Does the same as SAVE",
+        "Writes the databases to the RDB file", handler: Handler::Save;
+    "BGSAVE" -1 [ADMIN NOSCRIPT DEFERRED] NO_KEYS, "Begins to write the RDB file",
         handler: Handler::BgSave;
     "BGREWRITEAOF" 1 [ADMIN NOSCRIPT DEFERRED] NO_KEYS,
         "Has no effect, because the WAL is truncated continuously", handler: Handler::BgRewriteAof;
     "LASTSAVE" 1 [ANYTIME FAST DEFERRED] NO_KEYS,
-        "Returns the time up to which acknowledged writes are on disk", handler: Handler::LastSave,
+        "Returns the time at which this node has last written the RDB file",
+        handler: Handler::LastSave,
         categories: &[Acl::ADMIN, Acl::DANGEROUS];
     "SHUTDOWN" -1 [ADMIN NOSCRIPT ANYTIME ALLOW_BUSY] NO_KEYS, "Stops this node, as SIGTERM does",
         handler: Handler::Shutdown;

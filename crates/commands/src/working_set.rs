@@ -16,7 +16,6 @@ mod loading;
 mod sizes;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -33,7 +32,7 @@ use super::args::Args;
 use super::call::Call;
 use super::events::Teller;
 use super::headroom::OUT_OF_MEMORY;
-use super::space::{Growth, OUT_OF_SPACE};
+use super::space::{Growth, Shortage};
 use super::value::{Data, Form, Value};
 use super::{Refusal, Spec, WRONG_TYPE, table};
 use crate::Reply;
@@ -54,6 +53,9 @@ const RUN_STEPS: usize = 20;
 
 /// The bytes that cost one more step.
 const BYTES_PER_STEP: usize = 256;
+
+/// Up to this size, a collection takes about as much memory as its elements have bytes.
+const MEASURED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The commands whose work grows with a paged string, although their arguments do not.
 const READ_WHOLE_STRINGS: [&str; 4] = ["BITOP", "COPY", "DIGEST", "DUMP"];
@@ -114,10 +116,36 @@ pub trait Source: std::fmt::Debug {
         None
     }
 
+    /// The next keys that exist at this time and begin with a prefix, from `first` on.
+    fn keys_from(&self, _prefix: &[u8], _first: &[u8], _now_ms: u64) -> Result<KeyPage, NotListed> {
+        Err(NotListed::Unsupported)
+    }
+
+    /// The number of keys, if it is known, and too large to count them.
+    fn key_count(&self) -> Option<u64> {
+        None
+    }
+
+    /// The cursor with which any `SCAN` continues after a key.
+    fn cursor_after(&self, _key: &[u8]) -> u64 {
+        0
+    }
+
     /// Whether an import or a restore is changing keys with this prefix.
     fn is_loading(&self, _prefix: &[u8]) -> bool {
         false
     }
+}
+
+/// Why a [`Source`] lists no keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NotListed {
+    /// It never does.
+    Unsupported,
+    /// It will have the commands run again when it can.
+    Later,
+    /// Its store cannot be read, or is incomplete.
+    Failed,
 }
 
 /// A key.
@@ -138,13 +166,16 @@ struct Cell {
     is_indexed: bool,
     /// A batch of expired fields has been purged from it.
     is_purged: bool,
+    /// The ID of the last savepoint that has kept its previous state, or 0.
+    saved_in: u32,
 }
 
 /// A savepoint.
 #[derive(Debug)]
 struct Step {
-    /// The previous state of the cells that have changed since.
-    before: BTreeMap<usize, Cell>,
+    id: u32,
+    /// The previous states of the cells that have changed since, by their indexes, oldest first.
+    before: Vec<(usize, Cell)>,
     changes: u64,
     messages: usize,
     was_flushed: bool,
@@ -168,6 +199,12 @@ impl Published {
     }
 }
 
+/// Knows the subscribers of all nodes.
+pub trait Audience: std::fmt::Debug + Send + Sync {
+    /// The number of clients that receive a message on this channel now.
+    fn receivers(&self, channel: &[u8], is_sharded: bool) -> usize;
+}
+
 /// The keys that commands run on.
 #[derive(Debug)]
 pub struct WorkingSet {
@@ -188,7 +225,9 @@ pub struct WorkingSet {
     /// Cells that the running command may have emptied.
     edited: Vec<usize>,
     steps: Vec<Step>,
+    steps_begun: u32,
     messages: Vec<Published>,
+    audience: Option<Arc<dyn Audience>>,
     /// Counts changes, which shows whether a command has made any.
     changes: u64,
     now_ms: u64,
@@ -210,6 +249,8 @@ pub struct WorkingSet {
     /// Whether commands of an import or a restore have run on it.
     is_load: bool,
     growth: Growth,
+    /// Why commands may not add data, if they may not.
+    pub shortage: Shortage,
     random: SplitMix64,
     reader: PageReader,
     sizes: Sizes,
@@ -245,7 +286,9 @@ impl WorkingSet {
             found_bytes: 0,
             edited: Vec::new(),
             steps: Vec::new(),
+            steps_begun: 0,
             messages: Vec::new(),
+            audience: None,
             changes: 0,
             now_ms,
             expired_by_ms: now_ms,
@@ -259,6 +302,7 @@ impl WorkingSet {
             is_read_only: false,
             is_load: false,
             growth: Growth::Allowed,
+            shortage: Shortage::Disk,
             random: SplitMix64::new(seed),
             reader: PageReader::default(),
             sizes: Sizes::default(),
@@ -315,6 +359,7 @@ impl WorkingSet {
             is_changed: false,
             is_indexed: false,
             is_purged: false,
+            saved_in: 0,
         };
         self.latest = self.cells.insert_full(key, cell).0;
     }
@@ -348,6 +393,11 @@ impl WorkingSet {
     /// Stops commands that need more than the [free memory](PageCache::with_free_memory).
     pub fn limit_memory(&mut self, cache: &PageCache) {
         self.reader.limit_memory(cache);
+    }
+
+    /// Notes that a script has replaced so many bytes of its results by so many others.
+    pub fn count_script_write(&self, old_bytes: usize, new_bytes: usize) {
+        self.reader.count_script_write(old_bytes, new_bytes);
     }
 
     /// Whether commands were stopped for lack of memory. All results are then invalid.
@@ -545,6 +595,17 @@ impl WorkingSet {
         }
     }
 
+    /// The memory of a key's new value. `None` if it has none, or one that may lie in pages.
+    pub fn changed_bytes(&self, key: &[u8]) -> Option<usize> {
+        let cell = self.cells.get(key).filter(|cell| cell.is_changed)?;
+        match cell.value.as_ref().map(|value| &value.data) {
+            None => Some(0),
+            Some(Data::String(bytes) | Data::Closed(Collection::Json, bytes)) => Some(bytes.len()),
+            Some(Data::Paged(_) | Data::Closed(..) | Data::Unloaded(..)) => None,
+            Some(opened) => Some(opened.bytes()).filter(|bytes| *bytes <= MEASURED_BYTES_MAX),
+        }
+    }
+
     /// Whether a key exists, and when it expires.
     pub fn expiry_of(&mut self, key: &Bytes) -> Option<Option<u64>> {
         self.metadata(key).map(|value| value.expires_at_ms)
@@ -599,8 +660,10 @@ impl WorkingSet {
     pub fn begin_step(&mut self) {
         // After each savepoint, a change would copy the decoded nodes on its path.
         self.reader.set_decoded_trees(None);
+        self.steps_begun += 1;
         self.steps.push(Step {
-            before: BTreeMap::new(),
+            id: self.steps_begun,
+            before: Vec::new(),
             changes: self.changes,
             messages: self.messages.len(),
             was_flushed: self.is_flushed(),
@@ -616,11 +679,16 @@ impl WorkingSet {
             self.changes = step.changes;
             self.messages.truncate(step.messages);
         }
-        for (index, cell) in step.before {
-            if !is_kept {
+        if !is_kept {
+            for (index, cell) in step.before.into_iter().rev() {
                 self.cells[index] = cell;
-            } else if let Some(outer) = self.steps.last_mut() {
-                outer.before.entry(index).or_insert(cell);
+            }
+        } else if let Some(outer) = self.steps.last_mut() {
+            for (index, cell) in step.before {
+                self.cells[index].saved_in = outer.id;
+                if cell.saved_in != outer.id {
+                    outer.before.push((index, cell));
+                }
             }
         }
         if !is_kept && !step.was_flushed {
@@ -628,14 +696,22 @@ impl WorkingSet {
         }
     }
 
-    /// Queues a message, to be published once the results are stored.
+    /// Sets who counts the receivers of messages.
+    pub fn set_audience(&mut self, audience: Option<Arc<dyn Audience>>) {
+        self.audience = audience;
+    }
+
+    /// Queues a message, to be published once the results are stored. Returns the number of its
+    /// receivers, if there is an [`Audience`].
     ///
     /// # Errors
-    /// If the working set is read-only.
-    pub fn publish(&mut self, message: Published) -> Result<(), Refusal> {
+    /// The working set is read-only.
+    pub fn publish(&mut self, message: Published) -> Result<Option<usize>, Refusal> {
         self.check_write()?;
+        let audience = self.audience.as_ref();
+        let receivers = audience.map(|all| all.receivers(&message.channel, message.is_sharded));
         self.messages.push(message);
-        Ok(())
+        Ok(receivers)
     }
 
     /// The messages that are queued.
@@ -787,7 +863,7 @@ impl WorkingSet {
     pub(crate) fn begin_write(&mut self, adds_data: impl FnOnce() -> bool) -> Result<(), Refusal> {
         self.check_write()?;
         if self.growth != Growth::Allowed && adds_data() {
-            return Err(OUT_OF_SPACE.into());
+            return Err(self.shortage.error().into());
         }
         if self.growth == Growth::RefusedUntilWrite {
             self.growth = Growth::Allowed;
@@ -810,8 +886,13 @@ impl WorkingSet {
 
     fn cell_at(&mut self, index: usize) -> &mut Cell {
         let cell = &mut self.cells[index];
-        if let Some(step) = self.steps.last_mut() {
-            step.before.entry(index).or_insert_with(|| cell.clone());
+        if let Some(step) = self
+            .steps
+            .last_mut()
+            .filter(|step| step.id != cell.saved_in)
+        {
+            step.before.push((index, cell.clone()));
+            cell.saved_in = step.id;
         }
         cell
     }

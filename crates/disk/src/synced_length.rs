@@ -76,8 +76,11 @@ impl SyncedLength {
     /// The last position in the side file at `path`, if it has one.
     pub fn read(disk: &dyn Disk, path: &str) -> Option<LogPosition> {
         let bytes = disk.read(path).unwrap_or_default();
-        let mut entries = bytes.chunks_exact(ENTRY_BYTES).rev();
-        entries.find_map(LogPosition::decode)
+        let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
+        entries
+            .iter()
+            .rev()
+            .find_map(|entry| LogPosition::decode(entry))
     }
 
     /// Checks a log that is intact up to `end` against its side file at `path`.

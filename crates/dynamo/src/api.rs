@@ -107,6 +107,8 @@ pub struct RequestOptions {
     /// The expiry of its `Put` was given as a duration. The time that the write waits at a
     /// sequencer is added to it.
     pub has_ttl: bool,
+    /// It only reads a database, and may be answered from this node's copy, which can be stale.
+    pub allows_stale: bool,
     /// The ID of its client's connection, or 0. A sequencer may answer a read with an ID before the
     /// earlier writes of other connections.
     pub connection: u64,
@@ -254,6 +256,9 @@ pub enum RequestError {
     /// Too few replicas have the disk space for it; nothing was done.
     #[error("free disk space is below the reserve: delete data or enlarge the disks")]
     DiskFull,
+    /// The database is above its size cap; nothing was done.
+    #[error("the database is above its size cap: delete data or raise the cap")]
+    OverCap,
     /// This node cannot serve yet, or any more: why, in words.
     #[error("not ready: {0}")]
     NotReady(String),

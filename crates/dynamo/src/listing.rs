@@ -73,6 +73,12 @@ pub fn key_hash(key: &[u8], bits: u32) -> u64 {
     (xxh3_64(key) & ((1 << bits.min(HASH_BITS_MAX)) - 1)).max(1)
 }
 
+/// The cursor of `SCAN` in a database, which has one partition, after a client's key.
+pub fn database_cursor(key: &[u8]) -> u64 {
+    let bits = hash_bits(1);
+    1 << bits | key_hash(key, bits)
+}
+
 /// The [`key_hash`] of a stored key.
 pub(crate) fn stored_key_hash(key: &[u8], is_in_database: bool, bits: u32) -> u64 {
     let skipped = if is_in_database { PREFIX_BYTES } else { 0 };

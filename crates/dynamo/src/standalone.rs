@@ -10,11 +10,12 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::{ClusterView, MemberState};
+use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
 use mds_storage::pace::Unpaced;
 use mds_storage::store::{Previous, Purpose, StoreError, StoreReader};
 use mds_types::{
-    Epoch, FeatureLevel, Hlc, MemberInfo, NodeId, Record, Rings, TopologyMember, TopologyVersion,
+    ClusterConfig, ClusterId, Epoch, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Record,
+    Ring, Rings, Topology, TopologyMember, TopologyVersion,
 };
 
 use crate::api::{MachineTime, Now, Outcome, RequestError, RequestOptions, Tag};
@@ -251,22 +252,45 @@ impl Standalone {
 /// The view of a cluster without Raft: these members, sorted by id, with the default N, R and W.
 /// Its epoch never ends, so anti-entropy has no closed epoch to compare.
 pub fn fixed_view(me: NodeId, members: &[NodeId]) -> Arc<ClusterView> {
+    fixed_view_with(me, members, ClusterConfig::default())
+}
+
+/// As [`fixed_view`], with this configuration. Each member is in a zone of its own.
+pub fn fixed_view_with(me: NodeId, members: &[NodeId], config: ClusterConfig) -> Arc<ClusterView> {
+    let version = TopologyVersion(1);
     let on_ring = |&node: &NodeId| TopologyMember {
         node,
         region: String::new(),
-        zone: node.to_string(),
+        zone: format!("z{node}"),
         weight: 100,
+        placed_as: None,
     };
-    let mut rings = Rings {
-        version: TopologyVersion(1),
-        ..Rings::default()
+    let topology = Arc::new(Topology {
+        version,
+        members: members.iter().map(on_ring).collect(),
+    });
+    let active = |node: NodeId| MemberView {
+        incarnation: IncarnationId(node.0.into()),
+        boot: 1,
+        boot_nonce: 1,
+        info: MemberInfo::default(),
+        stage: MemberStage::Active,
     };
-    Arc::make_mut(&mut rings.current.topology).members = members.iter().map(on_ring).collect();
     Arc::new(ClusterView {
         standing: MemberState::Active,
+        cluster: ClusterId(1),
+        config: Some(config.clone()),
         level: FeatureLevel::KNOWN,
         epoch: Epoch(1),
-        rings: Arc::new(rings),
+        members: members.iter().map(|&node| (node, active(node))).collect(),
+        topology: topology.clone(),
+        rings: Arc::new(Rings {
+            version,
+            accepted_from: version,
+            current: Ring { topology, config },
+            settled: true,
+            ..Rings::default()
+        }),
         ..ClusterView::unborn(me, MemberInfo::default(), 1)
     })
 }

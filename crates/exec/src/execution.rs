@@ -10,11 +10,12 @@
 
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{
-    Events, Found, Growth, PageCache, Published, Reply, Sizes, Source, Stored, WorkingSet,
-    is_in_pages,
+    Audience, Events, Found, Growth, PageCache, Published, Reply, Shortage, Sizes, Source, Stored,
+    WorkingSet, is_in_pages,
 };
 use mds_types::database::{client_key, database_of, key_in};
 use mds_types::{Record, Version};
@@ -47,8 +48,10 @@ pub struct Environment {
     pub sizes: Sizes,
     /// The keyspace events to emit.
     pub events: Events,
-    /// Whether commands may add data.
+    /// Whether commands may add data, and why not.
     pub growth: Growth,
+    /// See `growth`.
+    pub shortage: Shortage,
 }
 
 impl Environment {
@@ -59,6 +62,7 @@ impl Environment {
             db.allow_large_values(bytes);
         }
         db.set_growth(self.growth);
+        db.shortage = self.shortage;
         db.limit_memory(pages);
         db.tell(self.events, database.unwrap_or(0));
         db
@@ -148,6 +152,11 @@ impl<'a> Execution<'a> {
             database: Some(database),
             has_run_long: false,
         }
+    }
+
+    /// Sets who counts the receivers of `PUBLISH`.
+    pub fn set_audience(&mut self, audience: Option<Arc<dyn Audience>>) {
+        self.db.set_audience(audience);
     }
 
     /// Makes room for so many keys that will be loaded.
@@ -256,6 +265,7 @@ mod tests {
             sizes: Sizes::default(),
             events: Events::default(),
             growth: Growth::Allowed,
+            shortage: Shortage::Disk,
         };
         let keys = [key_in(3, b"k")];
         let record = Record {

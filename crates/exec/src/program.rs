@@ -11,7 +11,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Flags, Growth, Handler, Reply, Spec, WorkingSet, find};
+use mds_commands::{Flags, Growth, Handler, Published, Reply, Spec, WorkingSet, find};
 
 use crate::load::BRIEF_WORDS_MAX;
 use crate::{
@@ -32,6 +32,7 @@ pub struct Program {
 enum Kind {
     Command(&'static Spec),
     Flush,
+    Publish { is_sharded: bool },
     Script(Arc<Script>),
     Transaction(Arc<Transaction>),
     Load(Arc<LoadBatch>),
@@ -78,7 +79,7 @@ impl Program {
     /// A command that this code composes itself.
     ///
     /// # Panics
-    /// If the first word does not name a runnable command.
+    /// If the words are not a runnable command, a flush or a `PUBLISH`.
     pub fn builtin(words: impl IntoIterator<Item = impl Into<Bytes>>) -> Program {
         let words = words.into_iter().map(Into::into).collect();
         Program::parse_one(words).expect("the name of a built-in command")
@@ -96,6 +97,13 @@ impl Program {
             Some(spec) if spec.is_runnable() => Kind::Command(spec),
             Some(spec) if matches!(spec.handler, Handler::FlushDb | Handler::FlushAll) => {
                 Kind::Flush
+            }
+            Some(spec)
+                if matches!(spec.handler, Handler::Publish | Handler::Spublish)
+                    && spec.takes(words.len()) =>
+            {
+                let is_sharded = spec.handler == Handler::Spublish;
+                Kind::Publish { is_sharded }
             }
             _ => {
                 let script = Script::parse(&words).ok_or("this node does not know the command")?;
@@ -161,7 +169,7 @@ impl Program {
         match &self.kind {
             Kind::Command(spec) => spec.has(Flags::VERSIONED),
             Kind::Transaction(transaction) => transaction.is_watching(),
-            Kind::Flush | Kind::Script(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
+            _ => false,
         }
     }
 
@@ -175,7 +183,16 @@ impl Program {
         match &self.kind {
             Kind::Script(_) => true,
             Kind::Transaction(transaction) => transaction.has_scripts(),
-            Kind::Command(_) | Kind::Flush | Kind::Load(_) | Kind::Maintenance(_) => false,
+            _ => false,
+        }
+    }
+
+    /// Whether it may publish messages other than keyspace events.
+    pub fn may_publish(&self) -> bool {
+        match &self.kind {
+            Kind::Script(_) | Kind::Publish { .. } => true,
+            Kind::Transaction(transaction) => transaction.may_publish(),
+            _ => false,
         }
     }
 
@@ -201,7 +218,7 @@ impl Program {
             Kind::Script(script) => script.finds_keys(),
             Kind::Transaction(transaction) => transaction.finds_keys(),
             Kind::Load(batch) => batch.commands.iter().any(Program::finds_keys),
-            Kind::Maintenance(_) => false,
+            Kind::Publish { .. } | Kind::Maintenance(_) => false,
         }
     }
 
@@ -224,9 +241,7 @@ impl Program {
         match &self.kind {
             Kind::Script(script) => script.needs(),
             Kind::Transaction(transaction) => transaction.needs(),
-            Kind::Command(_) | Kind::Flush | Kind::Load(_) | Kind::Maintenance(_) => {
-                Needs::default()
-            }
+            _ => Needs::default(),
         }
     }
 
@@ -261,7 +276,7 @@ impl Program {
                 row.adds_data(&self.words)
             }
             Kind::Script(script) => script.growth_on_low_disk() == Growth::Refused,
-            Kind::Flush | Kind::Transaction(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
+            _ => false,
         }
     }
 
@@ -295,6 +310,14 @@ impl Program {
                 let id = self.words.get(1).and_then(|word| word.first_chunk());
                 db.flush(id.copied().map(u64::from_le_bytes))
                     .unwrap_or_else(Reply::Error)
+            }
+            Kind::Publish { is_sharded } => {
+                let published = db.publish(Published {
+                    channel: self.words[1].clone(),
+                    message: self.words[2].clone(),
+                    is_sharded: *is_sharded,
+                });
+                published.map_or_else(Reply::Error, |count| Reply::length(count.unwrap_or(0)))
             }
             Kind::Script(script) => script.run_within(db, allowance, trace)?,
             Kind::Transaction(transaction) => transaction.run_within(db, allowance, trace)?,

@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
+use mds_commands::{Growth, Refusal, Reply, WorkingSet};
 use mds_types::{Hlc, NodeId, Version, planted};
 
 use crate::words::{number, number_of};
@@ -202,6 +202,10 @@ impl Transaction {
         self.commands.iter().any(Program::has_scripts)
     }
 
+    pub(crate) fn may_publish(&self) -> bool {
+        self.commands.iter().any(Program::may_publish)
+    }
+
     /// Whether one of its commands may use keys that it does not name.
     pub(crate) fn finds_keys(&self) -> bool {
         self.with_each_text_once().any(Program::finds_keys)
@@ -248,7 +252,10 @@ impl Transaction {
             && !self.is_batch
             && self.commands.iter().any(Program::needs_space)
         {
-            let why = format!("EXECABORT Transaction discarded because of: {OUT_OF_SPACE}");
+            let why = format!(
+                "EXECABORT Transaction discarded because of: {}",
+                db.shortage.error()
+            );
             return Some(Reply::Error(why.into()));
         }
         let is_as_watched = |(key, watched): &(Bytes, Watched)| match watched {

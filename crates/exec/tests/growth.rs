@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet};
-use mds_exec::{Allowance, DATABASE_TIME_MAX, Program, Script, Transaction};
+use mds_exec::{Allowance, DATABASE_TIME_MIN, Program, Script, Transaction};
 use mds_testkit::allocations::{Counting, measure};
 use mds_types::limits::VALUE_BYTES_MAX;
 
@@ -65,7 +65,7 @@ fn run(programs: &[Program], size: usize) {
         db.place(key.into(), None);
     }
     for program in programs {
-        let reply = program.run_within(&mut db, &mut Allowance::for_database(DATABASE_TIME_MAX));
+        let reply = program.run_within(&mut db, &mut Allowance::for_database(DATABASE_TIME_MIN));
         if let Reply::Error(why) = reply.unwrap() {
             panic!("{why}");
         }

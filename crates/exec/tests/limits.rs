@@ -65,12 +65,12 @@ fn over_limits() -> Vec<Program> {
         "local s = 'x' for _ = 1, 30 do s = s .. s end",
         "local t = {} for i = 1, 100001 do t[i] = i end return t",
         "local s = ('x'):rep(1e6) local t = {} for i = 1, 17 do t[i] = s end return t",
-        "return {{{{{{{{{1}}}}}}}}}",
+        "local t = 1 for _ = 1, 129 do t = {t} end return t",
         "return ('x'):rep(1e9)",
         "pcall(string.rep, 'x', 1e9)",
         "return redis.call('setrange', 'other', 1000, 'x')",
         "redis.pcall('setrange', 'other', 1000, 'x')",
-        "loadstring((' '):rep(200000))",
+        "loadstring((' '):rep(5e6))",
         "cmsgpack.unpack(('\\145'):rep(200))",
         "redis.call('keys', '*')",
     ];
@@ -125,7 +125,7 @@ fn a_script_cannot_catch_a_limit() {
         ),
         ("xpcall(f, tostring)", "too large"),
         ("coroutine.resume(coroutine.create(f))", "too large"),
-        ("loadstring((' '):rep(200000))", "longer than a script"),
+        ("loadstring((' '):rep(5e6))", "longer than a script"),
     ] {
         let text = format!(
             "local function f() return ('x'):rep(1e9) end \

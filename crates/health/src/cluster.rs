@@ -19,6 +19,9 @@ pub(crate) struct Cluster<'a> {
     /// Members and the assessing node, ordered by id.
     pub(crate) nodes: Vec<Node<'a>>,
     pub(crate) quorums: Quorums,
+    /// The partitions with replicas that share a zone, only because the ring has other zones than
+    /// the members' settings.
+    pub(crate) crowded_partitions: usize,
 }
 
 /// All that is known of one node.
@@ -149,10 +152,18 @@ impl<'a> Cluster<'a> {
                 ..Quorums::default()
             },
         };
+        let setting = |node| view.info(node).map_or("", |info| info.zone.as_str());
+        let mut on_ring = view.rings.current.topology.members.iter();
+        let has_moved = on_ring.any(|member| member.zone != setting(member.node));
         Cluster {
             view,
             nodes,
             quorums,
+            crowded_partitions: if has_moved {
+                layout.crowded_partitions(setting)
+            } else {
+                0
+            },
         }
     }
 

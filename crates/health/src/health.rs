@@ -22,6 +22,9 @@ pub struct Health {
     /// Ordered by name. Empty unless N names regions, or the members are in several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<RegionHealth>,
+    /// Ordered by name. Empty unless the members are in several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<ZoneHealth>,
 }
 
 /// How severe a finding is, in the order in which findings are listed.
@@ -147,6 +150,21 @@ pub struct Partitions {
     pub unavailable: u32,
     /// One character per partition: `.` healthy, `d` degraded, `x` unavailable.
     pub map: String,
+}
+
+/// One zone, and what its loss would do, given the nodes that are down now.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ZoneHealth {
+    /// The setting `zone` of its nodes, as `REGION/ZONE` if they have a region.
+    pub name: String,
+    /// IDs of its members.
+    pub nodes: Vec<String>,
+    /// Whether some partition has no quorum without it.
+    pub is_needed_by_requests: bool,
+    /// Whether Raft has no majority without it.
+    pub is_needed_by_raft: bool,
+    /// Whether all its nodes may be restarted together.
+    pub restart: Restart,
 }
 
 /// One region, and what depends on it.

@@ -135,6 +135,42 @@ impl<'a> InUse<'a> {
 }
 
 impl Layout {
+    /// The partitions of the current ring whose replicas are in fewer zones than they could be, if
+    /// the members are in these zones.
+    pub(crate) fn crowded_partitions<'a>(&self, zone_of: impl Fn(NodeId) -> &'a str) -> usize {
+        let Placed {
+            ring,
+            replicas,
+            replicas_each,
+            ..
+        } = &self.current;
+        let members = &ring.topology.members;
+        let zones = Vec::from_iter(
+            members
+                .iter()
+                .map(|member| (&*member.region, zone_of(member.node))),
+        );
+        let holders = members
+            .iter()
+            .zip(&zones)
+            .filter(|(member, _)| member.weight > 0);
+        let all = BTreeSet::from_iter(holders.map(|(_, zone)| *zone));
+        let is_crowded = |set: &&[usize]| {
+            let replicas_in = |zone| set.iter().filter(|member| zones[**member] == zone).count();
+            // With replicas per region, a replica can move only within its region.
+            let could_move = |from: (&str, &str)| {
+                let is_near = |to: &&(&str, &str)| ring.config.regions.is_empty() || to.0 == from.0;
+                all.iter().filter(is_near).any(|to| replicas_in(*to) == 0)
+            };
+            let mut used = set.iter().map(|member| zones[*member]);
+            used.any(|zone| replicas_in(zone) > 1 && could_move(zone))
+        };
+        replicas
+            .chunks((*replicas_each).max(1))
+            .filter(is_crowded)
+            .count()
+    }
+
     /// Computes the placement of these rings.
     pub fn new(rings: &Rings) -> Layout {
         Layout {
@@ -222,6 +258,44 @@ impl Layout {
             }
         }
         failing
+    }
+
+    /// The groups of nodes without which some partition has no quorum for requests. `nodes` is
+    /// ordered by id, and `group_of` takes a position in it.
+    pub(crate) fn needed_groups<Group: Ord>(
+        &self,
+        rings: &Rings,
+        nodes: &[(NodeId, Service)],
+        group_of: impl Fn(usize) -> Group,
+    ) -> BTreeSet<Group> {
+        let mut needed = BTreeSet::new();
+        for used in self.in_use(rings, nodes) {
+            for partition in 0..usize::from(rings.current.config.partition_count) {
+                let all = used.tally(partition);
+                for node in used.replicas(partition).filter_map(|replica| replica.node) {
+                    let group = group_of(node);
+                    let is_there = |replica: &Member| {
+                        replica.node.is_some_and(|other| group_of(other) == group)
+                    };
+                    let lost = used.replicas(partition).filter(is_there);
+                    let rest = lost.fold(all, |rest, one| rest.without(one.region, one.does));
+                    if !(used.reads(&rest) && used.writes(&rest) && rest.can_decide()) {
+                        needed.insert(group);
+                    }
+                }
+            }
+        }
+        needed
+    }
+
+    /// The replicas of each partition in the current ring.
+    pub(crate) fn replica_sets(&self) -> impl Iterator<Item = impl Iterator<Item = NodeId>> {
+        let members = &self.current.ring.topology.members;
+        let sets = self
+            .current
+            .replicas
+            .chunks(self.current.replicas_each.max(1));
+        sets.map(|set| set.iter().map(|member| members[*member].node))
     }
 
     /// The most replicas that these nodes have of one partition of the current ring, and the number

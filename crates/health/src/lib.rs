@@ -24,6 +24,7 @@ mod epoch_times;
 mod findings;
 mod health;
 mod layout;
+pub mod plan;
 mod readings;
 mod regions;
 mod report;
@@ -32,6 +33,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod words;
+mod zones;
 
 use std::collections::BTreeMap;
 
@@ -45,12 +47,13 @@ pub use databases::{
 pub use epoch_times::EpochTimes;
 pub use health::{
     Advice, DataLoss, Finding, Health, Level, NodeHealth, NodeState, Operation, Partitions,
-    RegionHealth, RegionLag, RegionLoss, Restart, RestartAnswer,
+    RegionHealth, RegionLag, RegionLoss, Restart, RestartAnswer, ZoneHealth,
 };
 pub use layout::Layout;
 pub use readings::{CoreReadings, ShellReadings, readiness_text};
 pub use report::{Answer, CopyProgress, Disk, LinkState, RedisReplica, Report};
 pub use words::shell_word;
+pub use zones::zone_label;
 
 use cluster::Cluster;
 
@@ -65,6 +68,7 @@ pub fn assess(
     let cluster = Cluster::new(view, layout, answers);
     let restarts = restart::of_all(&cluster);
     let regions = regions::of(&cluster, layout, now_ms);
+    let zones = zones::of(&cluster, layout, &restarts);
     let drafts = findings::of(&cluster, &restarts, &regions, now_ms);
     let nodes = cluster.nodes.iter().zip(restarts);
     let nodes = nodes.map(|(node, restart)| NodeHealth {
@@ -88,5 +92,6 @@ pub fn assess(
         nodes: nodes.collect(),
         partitions: cluster.quorums.partitions,
         regions,
+        zones,
     }
 }

@@ -62,6 +62,8 @@ pub struct ShellReadings {
     pub backup: Option<String>,
     /// See [`Report::redis_replica`].
     pub redis_replica: Option<RedisReplica>,
+    /// See [`Report::replicas_min`].
+    pub replicas_min: Option<u8>,
     /// See [`Report::redis_sentinels`].
     pub redis_sentinels: Vec<String>,
     /// See [`Report::refused_replicas`].
@@ -153,6 +155,7 @@ impl Report {
             settings: shell.settings,
             backup: shell.backup,
             redis_replica: shell.redis_replica,
+            replicas_min: shell.replicas_min,
             redis_sentinels: shell.redis_sentinels,
             refused_replicas: shell.refused_replicas,
             compaction: shell.compaction,

@@ -133,6 +133,9 @@ pub struct Report {
     /// Its latest link to a Redis replica, if that is recent.
     #[serde(default)]
     pub redis_replica: Option<RedisReplica>,
+    /// Its `min-replicas-to-write`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas_min: Option<u8>,
     /// The hosts of the Redis Sentinels that monitor it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub redis_sentinels: Vec<String>,

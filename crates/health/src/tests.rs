@@ -2,8 +2,10 @@
 //! against real nodes.
 
 mod backlog;
+mod plan;
 mod redis;
 mod regions;
+mod zones;
 
 use std::sync::Arc;
 
@@ -39,6 +41,7 @@ pub(crate) fn ring(nodes: u64, (replicas, read_quorum, write_quorum): (u8, u8, u
         region: String::new(),
         zone: String::new(),
         weight: 100,
+        placed_as: None,
     };
     Ring {
         topology: Arc::new(Topology {

@@ -233,6 +233,8 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         "/v1/records/scan" | "/v1/records/get" => "SYNC",
         "/v1/backup" | followers::PATH if !is_read => "MDS.BACKUP",
         _ if path.starts_with("/v1/cuts") => "MDS.BACKUP",
+        // It changes nothing.
+        "/v1/plan" => "MDS.STATUS",
         "/v1/slowlog" => "SLOWLOG|GET",
         "/v1/clients" => "CLIENT|LIST",
         "/v1/users" => "ACL|LIST",
@@ -282,7 +284,11 @@ fn key_of(uri: &Uri) -> Option<Bytes> {
             let pairs = uri.query().unwrap_or_default().split('&');
             let key = pairs.filter_map(|pair| pair.strip_prefix("key=")).next();
             let key = key::decode_form(key.unwrap_or_default());
-            return Some(key.unwrap_or_default().into());
+            return Some(
+                keyspace_of(uri)
+                    .unwrap_or_default()
+                    .stored(&key.unwrap_or_default()),
+            );
         }
         None => return None,
     };
@@ -317,6 +323,7 @@ mod tests {
             ("GET /v1/status", Some("MDS.STATUS")),
             ("GET /v1/transition", Some("MDS.STATUS")),
             ("POST /v1/transition", Some("MDS.CHANGE")),
+            ("POST /v1/plan", Some("MDS.STATUS")),
             ("POST /v1/init", Some("MDS.CHANGE")),
             ("POST /v1/reform", Some("MDS.CHANGE")),
             ("GET /metrics", Some("MDS.METRICS")),

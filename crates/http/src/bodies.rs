@@ -386,23 +386,48 @@ pub struct RequestBody {
     pub fate: String,
 }
 
-/// What `POST /v1/transition` takes. Nodes go by their name or id.
+/// In a list of nodes, this and the name of a zone stand for its nodes.
+pub const ZONE_PREFIX: &str = "zone:";
+
+/// What `POST /v1/transition` and `POST /v1/plan` take. Nodes go by their name or id.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RingChangeBody {
-    /// `join`, `leave`, `replace`, `remove`, `reweigh`, `quorums`, `abort` or `exclude`.
+    /// `change`, its short forms `join`, `leave`, `replace`, `remove`, `reweigh`, `rezone` and
+    /// `quorums`, or `abort` or `exclude`.
     pub action: String,
     /// Names the request, up to 32 hexadecimal digits: repeated with it, it is the same request.
     /// For `abort` and `exclude` the change that is meant; left out, that under way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
-    /// `join`, `leave`: one or more; `replace`, `remove`, `exclude`: the one that is dead.
+    /// `join`, `leave`: one or more; `replace`, `remove`: those that are dead; `exclude`: one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// `replace`: the waiting node that takes its place.
+    /// `replace`: the waiting nodes that take their places.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub with: Option<String>,
-    /// `reweigh`: the new weight of each node.
+    pub with: Option<NodesValue>,
+    /// `change`: the waiting nodes that join.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub join: Vec<String>,
+    /// `change`: the running nodes that leave.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leave: Vec<String>,
+    /// `change`: the lost nodes that are removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove: Vec<String>,
+    /// `change`: whether each member gets the zone of its setting.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rezone: bool,
+    /// `change`: it is refused unless the ring has this version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ring_version: Option<u64>,
+    /// Even if the data seems not to fit on the disks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_full_disks: bool,
+    /// Even if the few nodes of one zone would store everything.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_uneven: bool,
+    /// `reweigh`, `change`: the new weight of each node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub weights: BTreeMap<String, u32>,
     /// `quorums`, `leave`: replicas. For `leave`, R and W then default to a majority.
@@ -420,6 +445,16 @@ pub struct RingChangeBody {
     /// With `force`: even if a database may be inconsistent afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_inconsistent: bool,
+}
+
+/// One node or several, by name or ID.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(untagged, expecting = "a node, or a list of nodes")]
+pub enum NodesValue {
+    /// A string.
+    One(String),
+    /// A list.
+    Several(Vec<String>),
 }
 
 /// Another name of [`RingChangeBody`], for programs that use it.

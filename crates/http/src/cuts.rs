@@ -97,6 +97,8 @@ pub(super) fn source_of(app: &App, partition_count: u16) -> cut::Source {
             .collect(),
         bounds,
         volatile_limits,
+        size_caps: view.size_caps.clone(),
+        defaults_to_database_0: crate::Keyspace::default_of(&view).database().is_some(),
         bytes_estimate: bytes_estimate(app, &view),
     }
 }

@@ -160,6 +160,7 @@ pub(super) fn copying_body(copying: &Copying) -> CopyingBody {
         bytes: copying.bytes,
         bytes_left: copying.bytes_left,
         seconds_left: copying.seconds_left,
+        is_paused: copying.is_paused,
     }
 }
 

@@ -1,18 +1,66 @@
 //! The parameter `db`: which keys a request names.
 //!
 //! The keys of a numbered database are stored behind a prefix ([`mds_types::database`]). With
-//! `db`, requests and responses name them as the clients of that database do.
+//! `db`, requests and responses name them as the clients of that database do. A request without it
+//! gets the cluster's default before anything else looks at it.
 
 use std::fmt;
 use std::str::FromStr;
 
-use axum::http::StatusCode;
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode, Uri};
+use axum::response::Response;
 use bytes::Bytes;
 use mds_access::{Asked, User};
+use mds_cluster::ClusterView;
+use mds_cluster::state::DefaultKeyspace;
 use mds_types::database::{DATABASE_COUNT, LIBRARIES, database_of, key_in};
 
+use super::App;
+use super::middleware::Next;
 use super::query::Query;
 use super::reply::Refusal;
+
+/// All responses have this header, with the value 0, if the default keyspace is database 0.
+pub const DEFAULT_DB_HEADER: &str = "x-mds-default-db";
+
+/// Adds the cluster's default keyspace to a request that names keys, and no keyspace.
+pub(super) async fn add_default(app: &App, mut request: Request, next: impl Next) -> Response {
+    if Keyspace::default_of(&app.database.view()) == Keyspace::Cluster {
+        return next.run(request).await;
+    }
+    if let Some(uri) = in_database_0(request.uri()) {
+        *request.uri_mut() = uri;
+    }
+    let mut response = next.run(request).await;
+    response
+        .headers_mut()
+        .insert(DEFAULT_DB_HEADER, HeaderValue::from_static("0"));
+    response
+}
+
+/// `None` if the request needs no keyspace. A list without a filter has the keys of all of them.
+fn in_database_0(uri: &Uri) -> Option<Uri> {
+    let query = Query::lenient(uri.query()).ok()?;
+    let has = |name| query.bytes(name).is_some();
+    let names_keys = match uri.path() {
+        "/get" | "/set" | "/v1/commands" | "/v1/tree" => true,
+        "/v1/list" => has("prefix") || has("match"),
+        path => ["/v1/kv/", "/v1/incr/", "/v1/replicas/"]
+            .iter()
+            .any(|start| path.starts_with(start)),
+    };
+    if !names_keys || has("db") {
+        return None;
+    }
+    let mut parts = uri.clone().into_parts();
+    let rest = uri
+        .query()
+        .map(|query| format!("&{query}"))
+        .unwrap_or_default();
+    parts.path_and_query = Some(format!("{}?db=0{rest}", uri.path()).parse().ok()?);
+    Uri::from_parts(parts).ok()
+}
 
 /// The keys that one Redis connection sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -25,6 +73,14 @@ pub enum Keyspace {
 }
 
 impl Keyspace {
+    /// The keyspace of requests that name none.
+    pub(super) fn default_of(view: &ClusterView) -> Keyspace {
+        match view.default_keyspace {
+            Some(DefaultKeyspace::Database0) => Keyspace::Database(0),
+            Some(DefaultKeyspace::ClusterPort) | None => Keyspace::Cluster,
+        }
+    }
+
     /// The keyspace that a query names, if it names one.
     pub(super) fn of(query: &Query) -> Result<Option<Keyspace>, String> {
         let parse = |bytes| {

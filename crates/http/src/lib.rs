@@ -19,6 +19,7 @@
 //! | `GET /v1/history` | figures and events of the last day; see [`history`] |
 //! | `POST /v1/init` | gives birth to a cluster |
 //! | `GET POST /v1/transition` | changes of the ring; see [`transition`] |
+//! | `POST /v1/plan` | what a change of the ring would do; see [`plan`] |
 //! | `GET POST /v1/reform` | forms the cluster anew from the nodes that are left; see [`reform`] |
 //! | `GET /set?key=&value=`, `GET /get?key=` | the interface of the system this one descends from |
 //! | `GET /v1/users`, `GET PUT DELETE /v1/users/{name}` | who may do what; see [`users`] |
@@ -49,7 +50,6 @@
 
 mod access;
 mod admin;
-mod backup_routes;
 pub mod bodies;
 pub mod bounds;
 mod collections;
@@ -69,6 +69,7 @@ mod keyspace;
 mod kv;
 pub mod limits;
 mod load;
+mod local_routes;
 mod metrics;
 mod middleware;
 mod names;
@@ -76,6 +77,7 @@ mod original;
 mod own_backup;
 pub mod page;
 mod pages;
+mod plan;
 pub mod profile;
 mod query;
 pub mod rdb;
@@ -83,6 +85,7 @@ mod records;
 mod reform;
 mod replicas;
 mod reply;
+mod ring_request;
 mod scan;
 pub mod server;
 mod settings;
@@ -114,9 +117,9 @@ use tokio::sync::Semaphore;
 use self::database::Database;
 use self::reply::{Handled, Refusal};
 
-pub use backup_routes::BackupRoutes;
 pub use key::{decode as percent_decode, encode as percent_encode};
-pub use keyspace::Keyspace;
+pub use keyspace::{DEFAULT_DB_HEADER, Keyspace};
+pub use local_routes::LocalRoutes;
 pub use settings::Settings;
 
 /// What all handlers share.
@@ -137,6 +140,7 @@ pub struct App {
     own_backup: std::sync::OnceLock<own_backup::OwnBackup>,
     replica_link: rdb::status::LinkStatus,
     served_loads: load::ServedLoads,
+    repetitions: commands::Repetitions,
     /// When this front-end began, milliseconds since 1970.
     started_ms: u64,
 }
@@ -177,6 +181,7 @@ impl App {
             compaction,
             replica_link,
             served_loads: load::ServedLoads::default(),
+            repetitions: commands::Repetitions::default(),
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),
             history: history::History::default(),
@@ -221,14 +226,20 @@ impl App {
             return Err(reply::wrong_outcome());
         };
         match reply {
+            Reply::Error(why) if why == mds_commands::OVER_CAP => Err(RequestError::OverCap.into()),
             Reply::Error(why) if why == OUT_OF_SPACE => Err(RequestError::DiskFull.into()),
             reply => Ok((reply, version)),
         }
     }
 }
 
-/// All routes.
+/// All routes, for clients of the HTTP port.
 pub fn router(app: Arc<App>) -> Router {
+    let checks = from_fn_with_state(app.clone(), middleware::run);
+    routes(&app).layer(checks).with_state(app)
+}
+
+fn routes(app: &Arc<App>) -> Router<Arc<App>> {
     let data = Router::new()
         .route(
             "/v1/kv/{*key}",
@@ -280,6 +291,7 @@ pub fn router(app: Arc<App>) -> Router {
             "/v1/transition",
             get(transition::status).post(transition::ask),
         )
+        .route("/v1/plan", post(plan::show))
         .route("/v1/reform", get(reform::look).post(reform::act))
         .route("/v1/load", get(load::show).put(load::change))
         .route("/v1/backup", get(cuts::last).put(cuts::note))
@@ -291,6 +303,7 @@ pub fn router(app: Arc<App>) -> Router {
                 .delete(followers::forget),
         )
         .route("/v1/databases", get(bounds::list))
+        .route("/v1/databases/default", put(bounds::set_default))
         .route("/v1/databases/{number}", put(bounds::set))
         .route("/v1/users", get(users::list))
         .route(
@@ -306,8 +319,6 @@ pub fn router(app: Arc<App>) -> Router {
         .merge(page)
         .fallback(reply::no_such_path)
         .method_not_allowed_fallback(reply::no_such_method)
-        .layer(from_fn_with_state(app.clone(), middleware::run))
-        .with_state(app)
 }
 
 /// Refuses a data request at once when too many are in progress: waiting would only make it late.

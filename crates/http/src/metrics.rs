@@ -61,6 +61,7 @@ fn route_label(path: &str) -> &'static str {
         "/v1/disk",
         "/v1/init",
         "/v1/transition",
+        "/v1/plan",
         "/v1/reform",
         "/set",
         "/get",

@@ -5,7 +5,7 @@
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 
-use super::{Shared, access, metrics, site, unread, unsupported};
+use super::{Shared, access, keyspace, metrics, site, unread, unsupported};
 
 /// The remaining steps and the handler.
 pub(super) trait Next: Send {
@@ -32,6 +32,7 @@ pub(super) async fn run(
     let next = |request| handler.run(request);
     let next = |request| unsupported::refuse(request, next);
     let next = |request| access::guard(app, request, next);
+    let next = |request| keyspace::add_default(app, request, next);
     let next = |request| site::guard(app, request, next);
     let next = |request| unread::read(request, next);
     metrics::measure(app, request, next).await

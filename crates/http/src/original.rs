@@ -17,7 +17,7 @@ use super::kv::{IDEMPOTENCY_KEY, SEEN};
 use super::pages::Reader;
 use super::query::Query;
 use super::reply::Refusal;
-use super::{App, Shared, reply, watch};
+use super::{App, Keyspace, Shared, reply, watch};
 
 pub(super) async fn set(
     State(app): Shared,
@@ -70,8 +70,9 @@ pub(super) async fn get(State(app): Shared, RawQuery(query): RawQuery) -> Respon
 
 fn asked(query: Option<&str>) -> Result<(Bytes, Query), RequestError> {
     let query = Query::lenient(query).map_err(RequestError::BadRequest)?;
+    let keyspace = Keyspace::of(&query).map_err(RequestError::BadRequest)?;
     match query.bytes("key") {
-        Some(key) if !key.is_empty() => Ok((Bytes::copy_from_slice(key), query)),
+        Some(key) if !key.is_empty() => Ok((keyspace.unwrap_or_default().stored(key), query)),
         _ => Err(RequestError::BadRequest(
             "key is missing: /get?key=KEY".to_owned(),
         )),

@@ -142,7 +142,7 @@ fn status_of(error: &RequestError) -> StatusCode {
         | RequestError::Overloaded(_)
         | RequestError::OutOfMemory
         | RequestError::NotReady(_) => StatusCode::SERVICE_UNAVAILABLE,
-        RequestError::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+        RequestError::DiskFull | RequestError::OverCap => StatusCode::INSUFFICIENT_STORAGE,
         RequestError::Unknown { .. } | RequestError::Undecided | RequestError::TimedOut { .. } => {
             StatusCode::GATEWAY_TIMEOUT
         }

@@ -15,6 +15,8 @@ pub struct Settings {
     pub info: MemberInfo,
     /// `host:port` of the node's single-Redis port, if it has one.
     pub single_addr: Option<String>,
+    /// `min-replicas-to-write`, or 0.
+    pub replicas_min: u8,
     /// Whether clients can use TLS.
     pub serves_tls: bool,
     /// A master name for Sentinel clients.
@@ -46,6 +48,7 @@ impl Default for Settings {
         Settings {
             info: MemberInfo::default(),
             single_addr: None,
+            replicas_min: 0,
             serves_tls: false,
             sentinel_name: Some("mymaster".to_owned()),
             seeds: Vec::new(),

@@ -233,6 +233,7 @@ fn topology(nodes: u64) -> Topology {
         region: String::new(),
         zone: format!("zone-{}", n % 3),
         weight: 100,
+        placed_as: None,
     };
     let mut members: Vec<TopologyMember> = (1..=nodes).map(member).collect();
     members.sort_by_key(|member| member.node);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mds_commands::{PageCache, Reply};
+use mds_commands::{Audience, PageCache, Reply};
 use mds_exec::Program;
 use mds_protocol::Placement;
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -276,6 +276,24 @@ impl Load {
     }
 }
 
+/// What a front-end provides for the scripts that this node runs as a sequencer.
+#[derive(Clone, Debug)]
+pub struct ScriptSettings {
+    /// It counts the receivers of `PUBLISH`.
+    pub audience: Option<Arc<dyn Audience>>,
+    /// The time of one script.
+    pub time_max: Duration,
+}
+
+impl Default for ScriptSettings {
+    fn default() -> ScriptSettings {
+        ScriptSettings {
+            audience: None,
+            time_max: mds_exec::DATABASE_TIME_MIN,
+        }
+    }
+}
+
 /// Where requests go: the coordinator of this node, or a test's stand-in.
 pub trait Submit {
     /// Takes a request. Its answer comes back through the completions, never from inside this call.
@@ -321,6 +339,11 @@ pub trait Submit {
     fn publish(&mut self, now: Now, message: Publish) -> bool {
         drop((now, message));
         true
+    }
+
+    /// Replaces the settings for scripts.
+    fn configure_scripts(&mut self, settings: ScriptSettings) {
+        drop(settings);
     }
 
     /// Pages of long collections that this node has at hand.

@@ -67,9 +67,7 @@ pub trait Driver {
     }
 
     /// The front-end of another node tells something.
-    fn hear(&mut self, from: NodeId, news: News) {
-        drop((from, news));
-    }
+    fn hear(&mut self, _node: &mut Node, _now: Now, _from: NodeId, _news: News) {}
 
     /// Other nodes ask how this one is. Each is answered by
     /// [`Core::describe`](mds_dynamo::Core::describe), now or later.
@@ -209,6 +207,10 @@ impl Node {
         if !answers.is_empty() {
             let now = core.now(now);
             driver.answer(self, now, answers);
+        }
+        for (from, news) in std::mem::take(&mut self.layers.keyspace.pubsub.news) {
+            let now = self.core.now(now);
+            driver.hear(self, now, from, news);
         }
         let Node { core, layers } = self;
         (layers.keyspace.pubsub).end_turn((now.mono_ns, &core.view), &mut core.links, driver);

@@ -119,10 +119,17 @@ pub enum Errand {
         /// keys for a new one.
         policy: Option<mds_types::EvictionPolicy>,
     },
+    /// To take the bounds of these databases away.
+    RemoveBounds(Vec<u8>),
     /// A password that nobody can guess.
     DrawPassword {
         /// How many bits it has.
         bits: usize,
+    },
+    /// To write the RDB file.
+    Save {
+        /// Whether the errand is done when the work has begun.
+        in_background: bool,
     },
 }
 
@@ -134,7 +141,9 @@ impl fmt::Debug for Errand {
             Errand::SetUser { .. } => "SetUser",
             Errand::DeleteUsers { .. } => "DeleteUsers",
             Errand::SetBound { .. } => "SetBound",
+            Errand::RemoveBounds(_) => "RemoveBounds",
             Errand::DrawPassword { .. } => "DrawPassword",
+            Errand::Save { .. } => "Save",
         })
     }
 }
@@ -144,7 +153,7 @@ impl fmt::Debug for Errand {
 pub enum ErrandDone {
     /// The password was right: who it is.
     LoggedIn(Arc<User>),
-    /// The user, or the bound, is as it was to be.
+    /// The user, the bound or the file is as it was to be.
     Changed,
     /// So many of them are gone.
     Deleted(usize),
@@ -354,7 +363,7 @@ pub trait Frontend {
     fn all_news(&self) -> Vec<News>;
 
     /// The front-end of another node tells something.
-    fn on_news(&mut self, from: NodeId, news: News);
+    fn on_news(&mut self, now: Now, from: NodeId, news: News, core: &mut dyn Submit);
 
     /// Whether it wants to know which keys change in the cluster.
     fn wants_changes(&self) -> bool;

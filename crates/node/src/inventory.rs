@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use mds_commands::{bytes_in_pages, type_name};
 use mds_storage::pace::Pace;
-use mds_storage::store::{NoTotals, StoreError, StoreReader, Usage};
+use mds_storage::store::{StoreError, StoreReader, Usage};
 use mds_types::database::{LIBRARIES, database_of};
 use mds_types::{PartitionId, Record};
 
@@ -19,9 +19,6 @@ use crate::store_io::Flushes;
 
 /// An inventory keeps this many of the biggest keys of each database.
 pub const BIG_KEYS_MAX: usize = 100;
-
-const PAGE_RECORDS: usize = 512;
-const PAGE_BYTES: usize = 1024 * 1024;
 
 /// The records of one database in one partition. Bytes are uncompressed, and those of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -59,28 +56,31 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// Adds a partition from the totals that the store keeps, without its big keys.
+    /// Adds a partition without its big keys.
     ///
     /// # Errors
-    /// If the partition has no totals.
+    /// The store's. The partition then has no totals.
     pub fn add_totals(
         &mut self,
         reader: &StoreReader,
         partition: PartitionId,
         wall_ms: u64,
         pace: &dyn Pace,
-    ) -> Result<(), NoTotals> {
+    ) -> Result<(), StoreError> {
+        self.insert(partition, reader.usage(partition, wall_ms, pace)?);
+        Ok(())
+    }
+
+    fn insert(&mut self, partition: PartitionId, all: BTreeMap<Option<u8>, Usage>) {
         let totals_of = |usage: Usage| Totals {
             keys: usage.census.keys,
             bytes: usage.live_bytes,
             tombstones: usage.dead_records,
             tombstone_bytes: usage.dead_bytes,
         };
-        let all = reader.usage(partition, wall_ms, pace)?.into_iter();
-        let totals = all.map(|(database, usage)| (database, totals_of(usage)));
+        let totals = (all.into_iter()).map(|(database, usage)| (database, totals_of(usage)));
         let used = totals.filter(|(_, totals)| *totals != Totals::default());
         self.partitions.insert(partition, used.collect());
-        Ok(())
     }
 
     /// The size of all records, including tombstones.
@@ -101,39 +101,22 @@ impl Inventory {
         pace: &dyn Pace,
         mut on_page: impl FnMut(usize),
     ) -> Result<(), StoreError> {
-        let mut totals = BTreeMap::new();
-        for page in reader.pages(partition, None, PAGE_RECORDS, PAGE_BYTES) {
-            let records = page?;
+        let usage = reader.read_usage(partition, wall_ms, pace, |records| {
             let flushes = Flushes::in_partition(reader, partition);
-            for record in &records {
-                let of_database = totals.entry(database_of(&record.key)).or_default();
-                self.add(partition, record, (wall_ms, &flushes), of_database);
+            for record in records {
+                if flushes.is_visible_key(record, wall_ms) && record.key != LIBRARIES {
+                    self.rank(partition, record);
+                }
             }
             on_page(records.len());
-            pace.step();
-        }
-        self.partitions.insert(partition, totals);
+        })?;
+        self.insert(partition, usage);
         Ok(())
     }
 
-    fn add(
-        &mut self,
-        partition: PartitionId,
-        record: &Record,
-        (wall_ms, flushes): (u64, &Flushes),
-        totals: &mut Totals,
-    ) {
-        let Some(value) = flushes.live_value(record, wall_ms) else {
-            totals.tombstones += 1;
-            totals.tombstone_bytes += record.encoded_len() as u64;
-            return;
-        };
-        totals.bytes += record.encoded_len() as u64;
-        if !record.is_visible_key(wall_ms) || record.key == LIBRARIES {
-            return;
-        }
-        totals.keys += 1;
-        let bytes = (record.key.len() + value.len() + bytes_in_pages(&record.body)) as u64;
+    fn rank(&mut self, partition: PartitionId, record: &Record) {
+        let value_bytes = record.value().map_or(0, |value| value.len());
+        let bytes = (record.key.len() + value_bytes + bytes_in_pages(&record.body)) as u64;
         let biggest = self.big_keys.entry(database_of(&record.key)).or_default();
         let rank = biggest.partition_point(|key| key.bytes >= bytes);
         if rank < BIG_KEYS_MAX {

@@ -11,7 +11,7 @@ use mds_dynamo::net::exchange::{ReplicaReply, ReplicaRequest};
 use mds_dynamo::net::links::Links;
 use mds_dynamo::rings::RingMap;
 use mds_dynamo::{Core, Hooks};
-use mds_exec::{DATABASE_TIME_MAX, Program};
+use mds_exec::Program;
 use mds_storage::store::Dead;
 use mds_types::database::{client_key, database_of};
 use mds_types::slot::partition_of_slot;
@@ -228,7 +228,7 @@ impl Hooks for Layers {
         let mut command_ms = u64::from(core.config.default_timeout_ms());
         let mut field_ms = None;
         if database_of(&record.key).is_some() {
-            command_ms += DATABASE_TIME_MAX.as_millis() as u64;
+            command_ms += self.sequencers.scripts.time_max.as_millis() as u64;
             // Elsewhere, a hash whose fields expire all the time would need a round for each read.
             field_ms = FieldTimes::of(&record.body).map(|times| times.first_ms);
         }

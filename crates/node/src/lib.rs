@@ -51,6 +51,7 @@ pub use mds_dynamo::observe::{digest, epoch_set};
 pub use mds_dynamo::replica::outbox::STORE_BACKLOG_MAX;
 pub use mds_dynamo::replica::self_repair::{RepairStep, salvage_order};
 pub use mds_dynamo::slab::Slab;
+pub use mds_dynamo::standalone::fixed_view_with;
 pub use mds_dynamo::{CLOSED_BEHIND, CopyConfig, CoreConfig, listing, memory, sync_io, wire};
 
 pub use self::codec::publish_of;

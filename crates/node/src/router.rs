@@ -24,7 +24,9 @@ use mds_storage::space::DiskLevel;
 use mds_types::database::database_of;
 use mds_types::{NodeId, Quorum, planted};
 
-use crate::api::{FRONT_RESP, Load, Now, Op, Request, RequestError, RequestOptions, Submit, Tag};
+use crate::api::{
+    FRONT_RESP, Load, Now, Op, Request, RequestError, RequestOptions, ScriptSettings, Submit, Tag,
+};
 use crate::keyspace::{Wait, WaitId};
 use crate::layers::Layers;
 use crate::paxos::{Operation, Sender, Submission, check_keys};
@@ -161,6 +163,10 @@ impl Submit for Node {
     fn publish(&mut self, now: Now, message: Publish) -> bool {
         let node = (now.mono_ns, &*self.core.view);
         (self.layers.keyspace.pubsub).publish_for_front(node, &mut self.core.links, message)
+    }
+
+    fn configure_scripts(&mut self, settings: ScriptSettings) {
+        self.layers.sequencers.scripts = settings;
     }
 
     fn serves(&self, node: NodeId) -> bool {

@@ -35,6 +35,11 @@ impl WorkerJob {
         }
     }
 
+    /// Whether these are reads of the replica port, which must not hold up a sequencer.
+    pub fn reads_own_copy(&self) -> bool {
+        matches!(&self.0, Commands::Sequence(run) if run.reads_own_copy())
+    }
+
     /// Runs on the data thread what is short and needs no disk. That thread passes the same `trees`
     /// each time.
     ///

@@ -33,7 +33,7 @@ pub(crate) fn authority(now: Duration) -> Result<Entries, String> {
     };
     let (_, own) = Authority::new(term).map_err(|error| error.to_string())?;
     let mut gossip = [0; 32];
-    let random = rustls::crypto::ring::default_provider().secure_random;
+    let random = mds_tls::provider().secure_random;
     random
         .fill(&mut gossip)
         .map_err(|_| "the system's random number generator failed")?;

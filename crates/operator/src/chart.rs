@@ -22,6 +22,25 @@ metadata:
 spec: {{ toJson $spec }}
 ";
 
+/// What Helm prints after an installation.
+pub(crate) const NOTES: &str = r#"{{- $name := .Release.Name }}
+{{- $namespace := .Release.Namespace }}
+{{- $generates := ne (toString .Values.generatePassword) "false" }}
+{{- range .Values.users }}
+{{- if eq .name "default" }}{{ $generates = false }}{{ end }}
+{{- end -}}
+Wait for the cluster:
+
+  kubectl -n {{ $namespace }} wait mds/{{ $name }} --for=condition=Ready --timeout=10m
+{{- if $generates }}
+
+A new cluster has a generated password for the user `default`. To read it:
+
+  kubectl -n {{ $namespace }} get secret {{ $name }}-default-password \
+    -o jsonpath='{.data.password}' | base64 -d
+{{- end }}
+"#;
+
 /// What the values begin with.
 const IMAGE: &str = concat!(
     "\

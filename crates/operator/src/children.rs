@@ -61,6 +61,9 @@ const RESTARTED_AT: &str = "mydatastore.dev/restarted-at";
 /// What the Service has by which metrics are asked for.
 const METRICS_LABEL: &str = "mydatastore.dev/metrics";
 
+/// A label and its value that no pod has. The Service selects it while clients have to wait.
+const NO_POD: (&str, &str) = ("app.kubernetes.io/name", "mydatastore-awaiting-password");
+
 /// The container that a pod's node runs in.
 pub(crate) const NODE_CONTAINER: &str = "mydatastore";
 
@@ -97,6 +100,8 @@ pub struct Setting<'a> {
     pub regions: Option<&'a BTreeMap<String, String>>,
     /// Pods that Kubernetes may take away at the same time. At least one.
     pub evictable: u32,
+    /// Whether the Service and the network policy keep clients away.
+    pub holds_clients: bool,
 }
 
 /// A child object.
@@ -164,7 +169,7 @@ pub fn selector_text(name: &str) -> String {
 }
 
 /// The labels of all children.
-fn labels(name: &str) -> Value {
+pub(crate) fn labels(name: &str) -> Value {
     let mut labels = selector(name);
     labels["app.kubernetes.io/managed-by"] = json!("mds-operator");
     labels
@@ -209,9 +214,9 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
     let mut all = vec![
         account(&name),
         peers_service(&name),
-        client_service(&name, &redis, &store.spec.service, setting.inherited),
+        client_service(&name, &redis, &store.spec.service, setting),
         disruption_budget(&name, setting.evictable),
-        network_policy(&name, &store.spec, &redis, setting.operator_namespace),
+        network_policy(&name, &store.spec, &redis, setting),
         monitor(&name, store, setting.speech),
     ];
     all.extend(
@@ -410,12 +415,16 @@ fn client_service(
     name: &str,
     redis: &[(&str, u16)],
     service: &Service,
-    inherited: Inherited,
+    setting: &Setting<'_>,
 ) -> Child {
+    let inherited = setting.inherited;
     let http = inherited.has_http(service).then_some(("http", HTTP_PORT));
     let ports = redis.iter().chain(&http);
     let ports: Vec<Value> = ports.map(|(name, number)| port(name, *number)).collect();
     let mut body = json!({"spec": {"selector": selector(name), "ports": ports}});
+    if setting.holds_clients {
+        body["spec"]["selector"][NO_POD.0] = json!(NO_POD.1);
+    }
     if let Some(type_) = service.type_ {
         body["spec"]["type"] = json!(type_);
     }
@@ -426,6 +435,13 @@ fn client_service(
         body["metadata"]["annotations"][MARK.0] = json!(MARK.1);
     }
     child(kind::<KubeService>(), name.to_owned(), body)
+}
+
+/// Whether a Service was made with [`Setting::holds_clients`].
+pub(crate) fn holds_clients(service: &KubeService) -> bool {
+    let spec = service.spec.as_ref();
+    let selected = spec.and_then(|spec| spec.selector.as_ref()?.get(NO_POD.0));
+    selected.is_some_and(|value| value == NO_POD.1)
 }
 
 fn disruption_budget(name: &str, evictable: u32) -> Child {
@@ -439,8 +455,9 @@ fn network_policy(
     name: &str,
     spec: &MyDataStoreSpec,
     redis: &[(&str, u16)],
-    operator_namespace: &str,
+    setting: &Setting<'_>,
 ) -> Child {
+    let operator_namespace = setting.operator_namespace;
     let own = json!({"podSelector": {"matchLabels": selector(name)}});
     let operator = json!({
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": operator_namespace}},
@@ -460,7 +477,13 @@ fn network_policy(
     let backups = json!({"podSelector": {"matchLabels": backups::pod_labels(name)}});
     let mut on_http = vec![&own, &operator];
     on_http.extend((spec.backups.is_some() || spec.restore_from.is_some()).then_some(&backups));
-    let clients = match (&spec.network.redis_from, &spec.network.http_from) {
+    let nobody = Some(Vec::new());
+    let sources = if setting.holds_clients {
+        (&nobody, &nobody)
+    } else {
+        (&spec.network.redis_from, &spec.network.http_from)
+    };
+    let clients = match sources {
         (None, None) => vec![rule(&[&redis[..], &["http"]].concat(), &None, &[])],
         (from, http) => vec![rule(&redis, from, &[&own]), rule(&["http"], http, &on_http)],
     };

@@ -19,6 +19,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::users::DEFAULT;
+
 /// The desired state of the cluster.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[kube(
@@ -57,6 +59,12 @@ use serde_json::Value;
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].status",
         description = "Whether the cluster matches the spec and all nodes are ready"
+    ),
+    printcolumn(
+        name = "Password",
+        type_ = "string",
+        json_path = ".status.passwordSecretName",
+        description = "The Secret with the generated password of the user default"
     ),
     printcolumn(
         name = "Status",
@@ -210,6 +218,12 @@ pub struct MyDataStoreSpec {
     /// on a running cluster through a series of rolling restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
+
+    /// Whether the user `default` gets a generated password, in the Secret `NAME-default-password`.
+    /// Defaults to true for a new cluster, and leaves an existing one as it is. With false, clients
+    /// need no password. Has no effect if `users` lists `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generate_password: Option<bool>,
 
     /// Name of a Secret with the `username` and `password` of the operator's database user. The
     /// operator creates this user. To rotate the password, put the old one in `previous-password`.
@@ -678,6 +692,9 @@ pub struct MyDataStoreStatus {
     pub message: String,
     /// The members of the cluster.
     pub members: Vec<MemberStatus>,
+    /// The Secret whose entry `password` has the generated password of the user `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password_secret_name: Option<String>,
     /// The users that the operator manages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<UserStatus>,
@@ -798,6 +815,11 @@ impl MyDataStore {
 }
 
 impl MyDataStoreSpec {
+    /// Whether `users` lists the user of clients that give no name.
+    pub fn declares_default_user(&self) -> bool {
+        self.users.iter().any(|user| user.name == DEFAULT)
+    }
+
     /// N, by whichever name, in all regions together.
     pub fn replicas(&self) -> u32 {
         match &self.regions {

@@ -41,7 +41,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 /// A name and a password, as HTTP has them. Does not show them.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Login {
     user: String,
     header: String,
@@ -356,7 +356,7 @@ impl Session {
         let roots = node.access.authority.clone();
         let roots =
             roots.ok_or_else(|| refused("the node uses TLS, but its CA certificate is unknown"))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = mds_tls::provider();
         let tls = TlsConfig::builder()
             .unversioned_rustls_crypto_provider(provider)
             .root_certs(roots)
@@ -520,7 +520,7 @@ mod tests {
         let certified = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         let key =
             rustls::pki_types::PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = mds_tls::provider();
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

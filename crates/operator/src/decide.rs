@@ -59,12 +59,12 @@ pub enum Change {
     Join(Vec<String>),
     /// Let members go.
     Leave(Vec<String>),
-    /// A waiting member takes the place of a dead one.
+    /// Waiting members take the places of dead ones.
     Replace {
         /// Who is gone.
-        dead: String,
-        /// Who takes its place.
-        with: String,
+        dead: Vec<String>,
+        /// Who takes their places.
+        with: Vec<String>,
     },
     /// Forget a dead member that is not on the ring.
     Remove(String),
@@ -403,25 +403,34 @@ impl Eye<'_> {
         )))
     }
 
-    /// A member on the ring whose directory is gone: whoever runs in its pod takes its place.
+    /// Replaces each ring member that has lost its volume with the new node in its pod. All are
+    /// replaced in one ring change, because a change waits for each member that it keeps.
     fn lost_member(&self) -> Option<Decision> {
-        let (id, member) = self.cluster.on_ring().find(|(id, _)| self.is_lost(id))?;
-        let name = &member.name;
-        let successor = self
-            .ordinal(member)
-            .and_then(|ordinal| self.member_in(ordinal))
-            .filter(|(_, with)| with.stage == Stage::Waiting && with.alive);
-        Some(match successor {
-            Some((with, _)) => act(
-                Action::Ring(Change::Replace {
-                    dead: id.clone(),
-                    with: with.clone(),
-                }),
-                format!("{name} lost its volume: its new node {with} replaces {id}"),
-            ),
-            None => Decision::Wait(format!(
-                "{name} lost its volume: waiting for its new node to become a member"
-            )),
+        let mut dead = Vec::new();
+        let mut with = Vec::new();
+        let mut reasons = Vec::new();
+        for (id, member) in self.cluster.on_ring().filter(|(id, _)| self.is_lost(id)) {
+            let name = &member.name;
+            let successor = self
+                .ordinal(member)
+                .and_then(|ordinal| self.member_in(ordinal))
+                .filter(|(_, new)| new.stage == Stage::Waiting && new.alive);
+            let Some((new, _)) = successor else {
+                return Some(Decision::Wait(format!(
+                    "{name} lost its volume: waiting for its new node to become a member"
+                )));
+            };
+            reasons.push(format!(
+                "{name} lost its volume: its new node {new} replaces {id}"
+            ));
+            dead.push(id.clone());
+            with.push(new.clone());
+        }
+        (!dead.is_empty()).then(|| {
+            act(
+                Action::Ring(Change::Replace { dead, with }),
+                reasons.join("; "),
+            )
         })
     }
 

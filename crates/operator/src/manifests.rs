@@ -76,7 +76,7 @@ fn rules() -> Value {
         // Whether resources are deleted because all of this is.
         {"apiGroups": ["apiextensions.k8s.io"], "resources": ["customresourcedefinitions"],
             "resourceNames": ["mydatastores.mydatastore.dev"], "verbs": ["get"]},
-        // Those that a resource names, and those with the certificates that are made here. They
+        // Those that a resource names, and those with generated certificates and passwords. They
         // cannot be listed.
         {"apiGroups": [""], "resources": ["secrets"], "verbs": ["get", "create", "patch"]},
         {"apiGroups": ["batch"], "resources": ["cronjobs", "jobs"],
@@ -227,6 +227,10 @@ pub fn files() -> Vec<(&'static str, String)> {
                 "A MyDataStore cluster, managed by the MyDataStore operator",
             ),
         ),
+        (
+            "helm/mydatastore/templates/NOTES.txt",
+            chart::NOTES.to_owned(),
+        ),
         ("helm/mydatastore/values.yaml", chart::values()),
         ("helm/mydatastore/values.schema.json", chart::schema_file()),
         (
@@ -264,6 +268,23 @@ mod tests {
                 there == text,
                 "{path} differs: run `cargo run -p mds-operator -- manifests deploy`"
             );
+        }
+    }
+
+    #[test]
+    fn the_chart_without_the_operator_has_this_version_and_the_same_security() {
+        let chart = "../../deploy/helm/mydatastore-statefulset";
+        let chart = Path::new(env!("CARGO_MANIFEST_DIR")).join(chart);
+        let read = |file: &str| std::fs::read_to_string(chart.join(file)).unwrap();
+        let version = env!("CARGO_PKG_VERSION");
+        assert_eq!(read("Chart.yaml").matches(version).count(), 2);
+        assert!(read("values.yaml").starts_with(&format!("image: mydatastore:{version}\n")));
+        let template = read("templates/statefulset.yaml").replace(' ', "");
+        for security in [crate::children::pod_security(), container_security()] {
+            for (name, value) in security.as_object().unwrap() {
+                let line = format!("\n{name}:{value}\n").replace('"', "");
+                assert!(template.contains(&line), "{line}");
+            }
         }
     }
 

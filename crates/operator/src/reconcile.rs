@@ -4,6 +4,7 @@
 //! cluster *before* one could be given birth to a second time), then the one action. Nothing is
 //! kept between two rounds; a crash anywhere is followed by a round that looks again.
 
+mod admission;
 mod apply;
 mod backups;
 mod publish;
@@ -32,7 +33,7 @@ use crate::decide::{self, Action, Change, Decision, Observed, Quorums, Wanted, o
 use crate::defaults::Inherited;
 use crate::hosts;
 use crate::pods;
-use crate::secrets::{self, Secrets};
+use crate::secrets::{self, Secrets, generated};
 use crate::settings;
 use crate::status;
 use crate::tls::Speech;
@@ -140,7 +141,10 @@ struct Seen {
     observed: Observed,
     /// The node that is most likely to answer a request.
     address: Option<Address>,
+    /// The nodes of the cluster that have answered.
+    members: Vec<Address>,
     epoch: u64,
+    password_secret_name: Option<String>,
     /// Users that are as the resource describes them.
     users: Vec<UserStatus>,
     restore: Option<RestoreStatus>,
@@ -193,9 +197,17 @@ impl<D: Database> Context<D> {
             message: message.to_owned(),
         }));
         let store = &mut store.clone();
+        if let Some(completed) = &secrets.generated.spec {
+            store.spec.clone_from(completed);
+        }
+        seen.password_secret_name
+            .clone_from(&secrets.generated.password_secret_name);
         let first_size = seen.stateful_set.as_ref().and_then(volumes::first_size);
         let restarted_at = seen.stateful_set.as_ref().and_then(children::restarted_at);
         let service: Option<Service> = self.api(store).get_opt(&store.name_any()).await?;
+        let admission = self
+            .admission(store, &secrets, &seen, service.as_ref())
+            .await;
         let speeches: Vec<Speech> = seen.pods.values().map(children::speech_of).collect();
         let hosts = self.hosts.read(&self.client).await?;
         let cluster = seen.observed.cluster.as_ref();
@@ -217,12 +229,19 @@ impl<D: Database> Context<D> {
                 (Some(hosts), Some(domains)) => hosts::evictable(hosts, domains, &seen.observed),
                 _ => 1,
             },
+            holds_clients: admission.holds_clients,
         };
-        let applied = match problem(store, &secrets, &seen, &setting) {
+        let mut applied = match problem(store, &secrets, &seen, &setting) {
             _ if store.spec.paused => Ok(false),
             Some(refusal) => Err(refusal),
             None => self.apply_children(store, &seen, &setting).await?,
         };
+        if applied.is_ok() && admission.lacks_passwords && !store.spec.paused {
+            applied = Err(match generated::begin(self.client.clone(), store).await? {
+                Ok(()) => Round::new("Password", "generating a password".to_owned(), SOON),
+                Err(problem) => Round::failure("Secret", problem, SOON),
+            });
+        }
         let decision = applied.map(|template_pending| match template_pending {
             true => Decision::Wait(
                 "waiting for Kubernetes to observe the updated StatefulSet".to_owned(),
@@ -240,6 +259,11 @@ impl<D: Database> Context<D> {
         };
         let grown = self.grow_volumes(store, &seen).await?;
         let kept = self.keep_users(store, &secrets, &mut seen).await;
+        if admission.holds_clients && round.reason == "Done" {
+            round.reason = "Password";
+            round.message = "clients are held until all nodes have the user default".to_owned();
+            round.again = SOON;
+        }
         for problem in grown.err().into_iter().chain(kept.err()) {
             round.add_problem(problem);
         }
@@ -377,6 +401,8 @@ impl<D: Database> Context<D> {
                 .map(|(.., report)| report.epoch())
                 .max()
                 .unwrap_or(0),
+            members: Vec::from_iter(born.iter().map(|(_, address, _)| (*address).clone())),
+            password_secret_name: before.password_secret_name,
             observed,
             stateful_set,
             pods,
@@ -712,7 +738,12 @@ fn change_body(change: &Change) -> Value {
         Change::Join(nodes) => json!({"action": "join", "nodes": nodes}),
         Change::Leave(nodes) => json!({"action": "leave", "nodes": nodes}),
         Change::Replace { dead, with } => {
-            json!({"action": "replace", "nodes": [dead], "with": with})
+            // Nodes of 0.6.0 take only a string.
+            let with = match &with[..] {
+                [one] => json!(one),
+                several => json!(several),
+            };
+            json!({"action": "replace", "nodes": dead, "with": with})
         }
         Change::Remove(node) => json!({"action": "remove", "nodes": [node]}),
         Change::Quorums(quorums) => {

@@ -4,6 +4,8 @@
 //! Secrets are read anew for every round, and nothing of them is kept, logged or told: of a Secret
 //! the status has its version at most.
 
+pub(crate) mod generated;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -16,6 +18,7 @@ use kube::{Client, ResourceExt};
 use mds_tls::seal;
 use serde_json::json;
 
+pub use self::generated::Generated;
 use crate::certificates::{self, Entries, NODE_RENEWED};
 use crate::children;
 use crate::crd::{MyDataStore, MyDataStoreSpec, TlsMode};
@@ -40,6 +43,8 @@ pub struct Secrets {
     pub speech: Speech,
     /// The users that are to be, the operator's own first.
     pub users: Vec<User>,
+    /// The passwords that the operator has generated.
+    pub generated: Generated,
     /// Why no pod can be made from them.
     pub problem: Option<String>,
     /// Why the users cannot be seen to.
@@ -171,7 +176,7 @@ fn allowed<T>(done: Result<T, kube::Error>, name: &str) -> Result<T, Problem> {
     }
 }
 
-/// Reads all Secrets that a resource names; none if it names none.
+/// Reads all Secrets that a resource names, and those with its generated passwords.
 ///
 /// # Errors
 /// If Kubernetes does not answer.
@@ -180,9 +185,14 @@ pub async fn read(
     namespace: &str,
     store: &MyDataStore,
 ) -> Result<Secrets, kube::Error> {
-    let spec = &store.spec;
     let reader = Reader(Api::namespaced(client, namespace));
-    let mut secrets = Secrets::default();
+    let mut generated = Generated::default();
+    let found = generated::read(&reader, store, &mut generated).await;
+    let mut secrets = Secrets {
+        problem: reported(generated::FIELD, found)?.err(),
+        ..Secrets::default()
+    };
+    let spec = generated.spec.as_ref().unwrap_or(&store.spec);
     let mut access = Access::default();
     match reported("tls", tls(&reader, store, &mut access).await)? {
         Ok(speech) => secrets.speech = speech,
@@ -199,6 +209,12 @@ pub async fn read(
         Ok(users) => secrets.users.extend(users),
         Err(problem) => secrets.users_problem = Some(problem),
     }
+    for login in &generated.logins {
+        if !access.logins.contains(login) {
+            access.logins.push(login.clone());
+        }
+    }
+    secrets.generated = generated;
     secrets.access = Arc::new(access);
     Ok(secrets)
 }

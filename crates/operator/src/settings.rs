@@ -88,14 +88,14 @@ const SETTINGS: &[(&str, Kind)] = &[
 
 /// Settings that follow from the resource and the pod.
 #[rustfmt::skip]
-const RESERVED: [&str; 33] = [
+const RESERVED: [&str; 34] = [
     "backup", "backup_key_file", "backup_instance_credentials",
     "single_listen_extra", "token_file", "tls_client_cert_required", "sentinel_listen",
     "name", "data_dir", "fsync", "zone", "weight", "resp_listen", "http_listen", "peer_listen",
     "resp_advertise", "http_advertise", "peer_advertise", "moved_from", "seeds",
     "epoch_interval_ms", "ring_mode", "remove_after_ms", "tls_cert_file", "tls_key_file",
     "tls_ca_file", "gossip_key_file", "tls_clients", "tls_nodes", "unix_socket",
-    "unix_socket_mode", "single_advertise", "region",
+    "unix_socket_mode", "single_advertise", "region", "replica_listen",
 ];
 
 /// Ports of nodes that are taken.

@@ -121,6 +121,7 @@ pub(crate) fn status_of(
         blocked_by: blocked_by.into_iter().collect(),
         message: round.message.clone(),
         members: members.unwrap_or(before.members),
+        password_secret_name: before.password_secret_name,
         users: users.to_vec(),
         restore: before.restore,
         backups: before.backups,

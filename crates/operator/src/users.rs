@@ -10,7 +10,7 @@ use std::fmt;
 use crate::crd::UserStatus;
 
 /// Who does not log in. It cannot be deleted.
-const DEFAULT: &str = "default";
+pub(crate) const DEFAULT: &str = "default";
 
 /// A user that is to be.
 #[derive(Clone, PartialEq, Eq)]

@@ -351,7 +351,10 @@ impl World {
                     assert!(stay as u32 >= born.quorums.n, "fewer than n would stay");
                 }
                 if let Change::Replace { dead, .. } = change {
-                    assert!(self.is_lost(dead), "{dead} is only down");
+                    assert!(
+                        dead.iter().all(|id| self.is_lost(id)),
+                        "{dead:?} is only down"
+                    );
                 }
                 if let Change::Remove(id) = change {
                     assert!(!members[id].stage.is_on_ring(), "{id} is on the ring");
@@ -427,7 +430,7 @@ impl Born {
                 match open.change.clone() {
                     Change::Join(ids) => self.set(&ids, Stage::Waiting),
                     Change::Leave(ids) => self.set(&ids, Stage::Active),
-                    Change::Replace { with, .. } => self.set(&[with], Stage::Waiting),
+                    Change::Replace { with, .. } => self.set(&with, Stage::Waiting),
                     _ => {}
                 }
                 self.open = None;
@@ -457,8 +460,9 @@ impl Born {
             Change::Join(ids) => ids.iter().all(|id| self.is(id, Stage::Waiting, true)),
             Change::Leave(ids) => ids.iter().all(|id| self.members[id].stage == Stage::Active),
             Change::Replace { dead, with } => {
-                excluded.insert(dead.clone());
-                self.is(dead, Stage::Active, false) && self.is(with, Stage::Waiting, true)
+                excluded.extend(dead.iter().cloned());
+                dead.iter().all(|id| self.is(id, Stage::Active, false))
+                    && with.iter().all(|id| self.is(id, Stage::Waiting, true))
             }
             Change::Quorums(_) => true,
             _ => false,
@@ -469,7 +473,7 @@ impl Born {
         match change {
             Change::Join(ids) => self.set(ids, Stage::Joining),
             Change::Leave(ids) => self.set(ids, Stage::Leaving),
-            Change::Replace { with, .. } => self.set(std::slice::from_ref(with), Stage::Joining),
+            Change::Replace { with, .. } => self.set(with, Stage::Joining),
             _ => {}
         }
         self.open = Some(Open {
@@ -488,9 +492,9 @@ impl Born {
                 self.gone.extend(ids);
             }
             Change::Replace { dead, with } => {
-                self.set(&[with], Stage::Active);
-                self.members.remove(&dead);
-                self.gone.insert(dead);
+                self.set(&with, Stage::Active);
+                self.members.retain(|id, _| !dead.contains(id));
+                self.gone.extend(dead);
             }
             Change::Quorums(quorums) => self.quorums = quorums,
             _ => {}
@@ -586,6 +590,20 @@ fn a_node_without_other_replicas_is_updated_although_it_has_verified_no_epoch() 
         decide(&seen),
         Decision::Act(Action::RestartPod(0), _)
     ));
+}
+
+#[test]
+fn two_lost_volumes_are_replaced_together() {
+    let mut world = World::new();
+    world.wanted.size = 6;
+    settle(&mut world);
+    for ordinal in [2, 5] {
+        world.volumes.remove(&ordinal);
+        world.pods.remove(&ordinal);
+    }
+    world.look_alive();
+    settle(&mut world);
+    assert_eq!(world.born.unwrap().gone.len(), 2);
 }
 
 #[test]

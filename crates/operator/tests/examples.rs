@@ -201,7 +201,7 @@ fn the_secure_example_fits_together() {
     let others = [&tls.gossip_secret_name, &store.spec.credentials_secret_name];
     for name in secrets.chain(others.into_iter().flatten()) {
         assert!(
-            text.contains(&format!("#   new {name} --from-literal")),
+            text.contains(&format!("#   new {name} --from-file")),
             "{name}"
         );
     }
@@ -254,18 +254,13 @@ fn the_application_example_fits_together() {
     let port = &ports.find(|port| port["name"] == "single").unwrap()["port"];
 
     let pod = &of(&documents, "Deployment", "visits")["spec"]["template"]["spec"];
-    let variable = &pod["containers"][0]["env"][0];
-    assert_eq!(variable["name"], "REDIS_URL");
-    let (user, source) = (&store.spec.users[0], &variable["valueFrom"]["secretKeyRef"]);
-    assert_eq!(source["name"], user.passwords[0].name);
-    let command = format!(
-        "new {} --from-literal=password=$password \
-         --from-literal={}=redis://{}:$password@shop.shops.svc:{port}/0\n",
-        user.passwords[0].name,
-        source["key"].as_str().unwrap(),
-        user.name,
-    );
-    assert!(text.contains(&command), "{command}");
+    let variables = &pod["containers"][0]["env"];
+    let source = json!({"name": "shop-default-password", "key": "password"});
+    assert_eq!(variables[0]["valueFrom"]["secretKeyRef"], source);
+    assert!(!store.spec.declares_default_user());
+    let password = variables[0]["name"].as_str().unwrap();
+    let url = format!("redis://default:$({password})@shop.shops.svc:{port}/0");
+    assert_eq!(variables[1], json!({"name": "REDIS_URL", "value": url}));
 }
 
 /// What Kubernetes' standard `restricted` asks of a pod.

@@ -81,8 +81,8 @@ fn parent(children: &[u128]) -> u128 {
         return 0;
     }
     let mut bytes = [0; 16 * FANOUT];
-    for (place, child) in bytes.chunks_exact_mut(16).zip(children) {
-        place.copy_from_slice(&child.to_le_bytes());
+    for (place, child) in bytes.as_chunks_mut::<16>().0.iter_mut().zip(children) {
+        *place = child.to_le_bytes();
     }
     xxh3_128(&bytes[..16 * children.len()])
 }

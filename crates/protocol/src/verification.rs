@@ -32,9 +32,18 @@
 //! from his own roots follows; who does not is *wrong himself* and has to get the
 //! partition anew.
 //!
+//! # A member that cannot catch up
+//!
+//! A member with a full disk never becomes equal. A ring change needs less than that: each replica
+//! of the next ring that has room must hold all that any member has. Every record was in some
+//! member's set when that was closed, and sets only grow. So it is enough to have seen, once for
+//! each member, that its set is equal to or [included](Progress::includes) in this replica's. Then
+//! only replicas that lacked a record before the change can lack it afterwards, and the same
+//! quorums still find it. Inclusion never raises a watermark.
+//!
 //! What it does not do: read roots, send anything, or decide when to ask again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mds_types::planted;
 use mds_types::{Epoch, NodeId, TopologyVersion};
@@ -74,6 +83,8 @@ pub enum Verdict {
 struct Seen {
     /// By epoch, the root that it was equal to.
     equal: BTreeMap<Epoch, u128>,
+    /// The epochs in which it has nothing that this replica lacks.
+    included: BTreeSet<Epoch>,
 }
 
 /// How far the verification of one partition is, at one replica.
@@ -83,8 +94,7 @@ pub struct Progress {
     version: TopologyVersion,
     /// The other members of the group, sorted, with what each was seen to have.
     members: Vec<(NodeId, Seen)>,
-    /// From the watermark to this epoch all others were seen equal to one and the same root,
-    /// without a gap.
+    /// From the watermark to this epoch, every epoch [is complete](Progress::is_complete).
     whole: Epoch,
 }
 
@@ -130,7 +140,7 @@ impl Progress {
     /// and the same root.
     pub fn pending(&self, settled: Epoch, closed: Epoch) -> Vec<Epoch> {
         Progress::open(settled.max(self.whole), closed)
-            .filter(|&epoch| self.root_of_all(epoch).is_none())
+            .filter(|&epoch| !self.is_complete(epoch))
             .collect()
     }
 
@@ -141,15 +151,18 @@ impl Progress {
         let mut roots = all.filter_map(|(_, seen)| seen.equal.get(&epoch));
         // Different roots: this replica's set has changed between two comparisons.
         let is_one_root = roots.next().is_none_or(|first| roots.all(|it| it == first));
-        let is_confirmed = |seen: &Seen| is_one_root && seen.equal.contains_key(&epoch);
+        let is_confirmed = |seen: &Seen| {
+            seen.included.contains(&epoch) || (is_one_root && seen.equal.contains_key(&epoch))
+        };
         let mut members = self.members.iter();
         self.is_alone() || members.any(|(node, seen)| !is_confirmed(seen) && can_ask(*node))
     }
 
     /// Whether a member has to be asked about an epoch of which this is this replica's root now.
     pub fn has_to_ask(&self, member: NodeId, epoch: Epoch, root: u128) -> bool {
-        self.seen(member)
-            .is_some_and(|seen| seen.equal.get(&epoch) != Some(&root))
+        self.seen(member).is_some_and(|seen| {
+            seen.equal.get(&epoch) != Some(&root) && !seen.included.contains(&epoch)
+        })
     }
 
     /// The root that all others were seen equal to.
@@ -157,6 +170,26 @@ impl Progress {
         let mut roots = self.members.iter().map(|(_, seen)| seen.equal.get(&epoch));
         let first = *roots.next()??;
         roots.all(|root| root == Some(&first)).then_some(first)
+    }
+
+    /// Whether all others were seen included, or equal to one and the same root.
+    fn is_complete(&self, epoch: Epoch) -> bool {
+        let others = self.members.iter().map(|(_, seen)| seen);
+        let compared = others.filter(|seen| !seen.included.contains(&epoch));
+        let mut roots = compared.map(|seen| seen.equal.get(&epoch));
+        let first = roots.next();
+        let agrees = |first: Option<&u128>| first.is_some() && roots.all(|root| root == first);
+        !self.is_alone() && first.is_none_or(agrees)
+    }
+
+    /// Under this version of the rings, this replica was seen to have all that a member has in a
+    /// closed epoch. The two are not compared again until the version changes.
+    pub fn includes(&mut self, version: TopologyVersion, member: NodeId, epoch: Epoch) {
+        let known = self.members.iter_mut().find(|(node, _)| *node == member);
+        if let Some((_, seen)) = known.filter(|_| version == self.version) {
+            seen.included.insert(epoch);
+            self.extend();
+        }
     }
 
     fn seen(&self, member: NodeId) -> Option<&Seen> {
@@ -182,7 +215,7 @@ impl Progress {
         let known = self.members.iter_mut().find(|(node, _)| *node == member);
         if is_equal && let Some((_, seen)) = known {
             seen.equal.insert(epoch, root);
-            if epoch <= self.whole && self.root_of_all(epoch).is_none() {
+            if epoch <= self.whole && !self.is_complete(epoch) {
                 self.whole = Epoch(epoch.0 - 1);
             }
             self.extend();
@@ -190,7 +223,7 @@ impl Progress {
     }
 
     fn extend(&mut self) {
-        while self.root_of_all(Epoch(self.whole.0 + 1)).is_some() {
+        while self.is_complete(Epoch(self.whole.0 + 1)) {
             self.whole.0 += 1;
         }
     }
@@ -215,8 +248,8 @@ impl Progress {
             .collect()
     }
 
-    /// The last epoch of those that [`Progress::verified`] lists, or the watermark; the epoch
-    /// closed last, if nobody else holds the partition.
+    /// The epoch up to which this replica has all that the others have, or the watermark. It is the
+    /// epoch closed last if nobody else holds the partition.
     pub fn verified_up_to(&self, settled: Epoch, closed: Epoch) -> Epoch {
         match self.is_alone() {
             true => closed,
@@ -247,6 +280,7 @@ impl Progress {
         }
         for (_, seen) in &mut self.members {
             seen.equal = seen.equal.split_off(&Epoch(settled.0 + 1));
+            seen.included = seen.included.split_off(&Epoch(settled.0 + 1));
         }
     }
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Entry;
+use crate::binary;
 
 /// The hash over all applied entries, up to the one that it is shown with.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -24,10 +25,10 @@ impl Chain {
     ///
     /// # Errors
     /// Never for an entry that came out of the log; the encoder's type says otherwise.
-    pub fn next(self, entry: &Entry) -> Result<Chain, postcard::Error> {
+    pub fn next(self, entry: &Entry) -> Result<Chain, binary::EncodeError> {
         let mut hash = Xxh3::new();
         hash.update(&self.0.to_le_bytes());
-        hash.update(&postcard::to_stdvec(entry)?);
+        hash.update(&postcard::to_vec(entry)?);
         Ok(Chain(hash.digest128()))
     }
 }

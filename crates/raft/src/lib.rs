@@ -9,6 +9,7 @@
 //!
 //! A node asks with a pre-vote before it disturbs a leader: see [`RaftTiming`].
 
+pub mod binary;
 mod chain;
 pub mod exec;
 mod log;

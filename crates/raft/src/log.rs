@@ -409,7 +409,7 @@ fn damage(name: &str, at: usize, what: &str) -> String {
 }
 
 fn push<T: Serialize>(frames: &mut FrameEncoder, kind: u8, value: &T) -> io::Result<()> {
-    let payload = postcard::to_stdvec(value).map_err(|error| invalid(error.to_string()))?;
+    let payload = postcard::to_vec(value).map_err(|error| invalid(error.to_string()))?;
     frames
         .push(kind, &payload)
         .map_err(|error| invalid(error.to_string()))?;
@@ -445,7 +445,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let mut bytes = Vec::new();
         for (_, entry) in lock(&self.0).entries.range(start..end) {
             entries.push(entry.clone());
-            bytes = postcard::to_extend(entry, bytes).map_err(io::Error::other)?;
+            postcard::to_extend(entry, &mut bytes).map_err(io::Error::other)?;
             if bytes.len() >= APPEND_BYTES_MAX {
                 break;
             }

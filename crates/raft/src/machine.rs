@@ -24,6 +24,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::{Chain, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::binary;
 use crate::exec::lock;
 use crate::state::{ClusterState, Response};
 use crate::whole_file;
@@ -136,7 +137,7 @@ impl Machine {
             meta: snapshot.meta.clone(),
             state: snapshot.snapshot.clone(),
         };
-        let bytes = postcard::to_extend(&stored, vec![SNAPSHOT_FORMAT_1]).map_err(invalid)?;
+        let bytes = binary::with_prefix(&[SNAPSHOT_FORMAT_1], &stored).map_err(invalid)?;
         whole_file::write(self.disk.as_ref(), RAFT_DIR, SNAPSHOT_FILE, &bytes)
     }
 

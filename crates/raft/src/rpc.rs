@@ -123,7 +123,7 @@ mod tests {
     }
 
     fn encoded(message: impl Serialize) -> Vec<u8> {
-        postcard::to_stdvec(&message).unwrap()
+        postcard::to_vec(&message).unwrap()
     }
 
     #[test]

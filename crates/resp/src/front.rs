@@ -16,13 +16,14 @@
 //! with an error behind the replies that it has.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use mds_commands::Reply;
 use mds_node::activity::{Activity, Topic};
-use mds_node::api::{Now, Op, Outcome, RequestError, Submit, Tag};
+use mds_node::api::{Now, Op, Outcome, RequestError, ScriptSettings, Submit, Tag};
 use mds_node::front::{
     Caller, ChangeReport, Dismissal, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
     LayoutParser, LinkEvent, LinkReport, RdbRequest, Task, TaskResult, UnencodedOutput,
@@ -68,6 +69,12 @@ pub struct RespFront {
     pub(super) jobs: Slab<RunningJob>,
     /// Those of them that count keys for a client who will not wait for long.
     pub(super) censuses: Vec<Key>,
+    /// The node has been admitted to its cluster, and so has learnt its users.
+    pub(super) knows_users: bool,
+    /// The core has the settings for scripts.
+    pub(super) has_configured_scripts: bool,
+    /// The connections whose replies may be waiting for others.
+    pub(super) corked: Vec<Key>,
     pub(super) errands: Slab<Running>,
     /// Those that nobody has taken yet.
     pub(super) wanted_errands: Vec<(u64, Errand)>,
@@ -104,6 +111,8 @@ pub(super) enum Pending {
     PipelineBatch(Box<PipelineBatch>),
     /// A part of what a job asked.
     Part { job: Key, part: u32 },
+    /// The read of the function libraries.
+    Libraries,
 }
 
 impl RespFront {
@@ -120,6 +129,9 @@ impl RespFront {
             pending: Slab::new(),
             jobs: Slab::new(),
             censuses: Vec::new(),
+            knows_users: false,
+            has_configured_scripts: false,
+            corked: Vec::new(),
             errands: Slab::new(),
             wanted_errands: Vec::new(),
             unauthenticated: VecDeque::new(),
@@ -147,6 +159,12 @@ impl RespFront {
     /// Sets what Sentinel clients are told.
     pub fn with_sentinel(mut self, settings: SentinelSettings) -> RespFront {
         self.shared.failover.settings = settings;
+        self
+    }
+
+    /// Sets the file of `SAVE` and `BGSAVE`.
+    pub fn with_rdb_file(mut self, file: crate::RdbFile) -> RespFront {
+        self.shared.config.rdb_file = file;
         self
     }
 
@@ -181,7 +199,17 @@ impl RespFront {
             Pending::Joined(joined) => Some(joined.conn),
             Pending::PipelineBatch(batch) => Some(batch.conn),
             Pending::Part { job, .. } => Some(self.jobs.get(*job)?.conn),
+            Pending::Libraries => None,
         }
+    }
+
+    /// Gives the core what its scripts need of the front-end.
+    pub(super) fn configure_scripts(&mut self, core: &mut dyn Submit) {
+        self.has_configured_scripts = true;
+        core.configure_scripts(ScriptSettings {
+            audience: Some(self.shared.subscriptions.counts.clone()),
+            time_max: self.shared.config.settings.script_time(),
+        });
     }
 
     /// Has a connection closed at once, whatever has not been written.
@@ -231,10 +259,16 @@ impl Frontend for RespFront {
     }
 
     fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint) {
-        let port = self.shared.failover.settings.listen.map(|addr| addr.port());
+        let settings = &self.shared.failover.settings;
+        let is_at = |listen: Option<SocketAddr>| match (&endpoint, listen) {
+            (Endpoint::Tcp(own), Some(listen)) => own.port() == listen.port(),
+            _ => false,
+        };
+        let is_sentinel_only = is_at(settings.listen);
+        let is_on_replica_port = is_at(settings.replica_listen);
         if let Some(conn) = self.conn_mut(conn) {
-            conn.client.is_sentinel_only =
-                matches!(endpoint, Endpoint::Tcp(own) if Some(own.port()) == port);
+            conn.client.is_sentinel_only = is_sentinel_only;
+            conn.client.is_on_replica_port = is_on_replica_port;
             conn.endpoint = Some(endpoint);
         }
     }
@@ -340,6 +374,7 @@ impl Frontend for RespFront {
                 self.resume(now, conn, core);
             }
             Pending::Joined(_) => unreachable!("a pipeline is answered command by command"),
+            Pending::Libraries => self.on_libraries_read(now, result, core),
             Pending::PipelineBatch(batch) => self.on_batch_done(now, batch, result, core),
             Pending::Part { job, part } => {
                 let Some(running) = self.jobs.get_mut(job) else {
@@ -427,16 +462,25 @@ impl Frontend for RespFront {
     fn on_time(&mut self, now: Now, core: &dyn Submit) {
         self.shared.stats.on_time(now);
         self.shared.latest_ns = now.mono_ns;
+        self.confirm_logins(core);
         self.fail_over(now, core);
         self.answer_censuses(now);
+        self.release_corks(now);
         self.answer_late_offsets(now);
+        self.end_late_waits(now, core);
+        self.end_late_requests(now, core);
+        self.maintain_listeners(core);
+        (self.shared.subscriptions.counts).check_nodes(&|node| core.serves(node));
         self.shed_clients(now);
         while let Some(&(until_ns, key)) = self.unauthenticated.front()
             && until_ns <= now.mono_ns
         {
             self.unauthenticated.pop_front();
+            // Sentinel clients need no login, but must leave room for those that have one.
+            let has_room = self.conns.len() <= self.shared.config.clients_max / 2;
             if let Some(conn) = self.conns.get_mut(key)
                 && conn.auth.user.is_none()
+                && !(conn.client.is_sentinel_only && has_room)
             {
                 conn.end_with(Reply::Error(LOGIN_TIME_OVER.into()));
                 self.mark_dirty(key);
@@ -446,6 +490,9 @@ impl Frontend for RespFront {
     }
 
     fn start_due(&mut self, now: Now, core: &mut dyn Submit) {
+        if !self.has_configured_scripts {
+            self.configure_scripts(core);
+        }
         self.resume_others(now, core);
     }
 
@@ -473,9 +520,12 @@ impl Frontend for RespFront {
         self.shared.all_news()
     }
 
-    fn on_news(&mut self, from: NodeId, news: News) {
+    fn on_news(&mut self, now: Now, from: NodeId, mut news: News, core: &mut dyn Submit) {
+        self.shared.on_news(from, &news);
         self.hear_of_link(from, &news);
-        self.shared.on_news(from, news);
+        self.hear_of_redirects(from, &mut news);
+        self.hear_of_requests(now, from, &mut news, core);
+        self.resume_others(now, core);
     }
 
     fn take_dirty(&mut self) -> Vec<u64> {
@@ -491,6 +541,7 @@ impl Frontend for RespFront {
 
     fn take_output(&mut self, conn: u64) -> Option<BytesMut> {
         let conn = self.conns.get_mut(*self.by_id.get(&conn)?)?;
+        conn.uncork();
         let output = conn.output.take(self.shared.memory.piece_bytes())?;
         self.shared.memory.node.note(output.len());
         self.shared.stats.output_bytes += output.len() as u64;
@@ -505,6 +556,7 @@ impl Frontend for RespFront {
 
     fn take_unencoded(&mut self, conn: u64) -> Option<Box<dyn UnencodedOutput>> {
         let conn = self.conns.get_mut(*self.by_id.get(&conn)?)?;
+        conn.uncork();
         let output = conn
             .output
             .buffer
@@ -600,7 +652,7 @@ impl Frontend for RespFront {
         if let Some(key) = self.by_id.remove(&conn)
             && let Some(mut conn) = self.conns.remove(key)
         {
-            self.shared.open_ids.remove(&conn.id);
+            self.shared.open_ids.remove(&conn.client.id);
             self.shared.monitors.ids.remove(&conn.id);
             commands::forget_listener(&mut conn, &mut self.shared);
             self.shared.memory.untaken_bytes -= conn.output.counted;
@@ -615,14 +667,16 @@ impl RespFront {
     fn open_in(&mut self, space: Space, conn: u64, peer: String) {
         let untaken_bytes_max = self.shared.memory.untaken_bytes_max;
         let mut opened = Conn::new(conn, peer, untaken_bytes_max, space);
+        opened.client.id = self.shared.config.settings.client_id_base + conn;
+        self.shared.open_ids.insert(opened.client.id);
         opened.log_out(&self.shared.users);
+        opened.auth.is_provisional = !self.knows_users;
         let is_unauthenticated = opened.auth.user.is_none();
         let key = self.conns.insert(opened);
         if is_unauthenticated {
             let until_ns = self.shared.latest_ns + LOGIN_WITHIN.as_nanos() as u64;
             self.unauthenticated.push_back((until_ns, key));
         }
-        self.shared.open_ids.insert(conn);
         if let Some(old) = self.by_id.insert(conn, key) {
             self.conns.remove(old);
         }

@@ -10,12 +10,15 @@ use mds_types::random::SplitMix64;
 use crate::commands::config::Config;
 use crate::commands::known_scripts::KnownScripts;
 use crate::connection::{Conn, PIPELINE_MAX};
+use crate::jobs::KeyRanges;
 use crate::limits::memory::ClientMemory;
 use crate::limits::throttle::Throttle;
 use crate::nodes::failover::Failover;
 use crate::nodes::replica_link::ReplicaLinks;
+use crate::nodes::requests::Requests;
 use crate::nodes::routing::SlotMap;
 use crate::nodes::sync::Peers;
+use crate::pipeline::libraries::LibraryCache;
 use crate::pipeline::pause::Pause;
 use crate::pubsub::invalidations::Trackers;
 use crate::pubsub::monitor::Monitors;
@@ -34,8 +37,9 @@ pub(crate) struct Shared {
     /// What `users` was parsed from.
     pub(crate) access: Arc<Access>,
     pub(crate) scripts: KnownScripts,
+    pub(crate) libraries: LibraryCache,
     pub(crate) pause: Pause,
-    /// The IDs of the open connections.
+    /// The client IDs of the open connections.
     pub(crate) open_ids: BTreeSet<u64>,
 
     pub(crate) subscriptions: Subscriptions,
@@ -46,12 +50,14 @@ pub(crate) struct Shared {
     pub(crate) throttle: Throttle,
 
     pub(crate) peers: Peers,
+    pub(crate) requests: Requests,
     pub(crate) map: SlotMap,
     pub(crate) failover: Failover,
     pub(crate) replica_links: ReplicaLinks,
 
     pub(crate) stats: Statistics,
     pub(crate) keyspaces: Keyspaces,
+    pub(crate) key_ranges: KeyRanges,
     pub(crate) last_reads: LastReads,
     pub(crate) refusals: Refusals,
 
@@ -67,6 +73,7 @@ impl Shared {
             users: Arc::default(),
             access: Arc::default(),
             scripts: KnownScripts::default(),
+            libraries: LibraryCache::default(),
             pause: Pause::default(),
             open_ids: BTreeSet::new(),
             subscriptions: Subscriptions::default(),
@@ -75,11 +82,13 @@ impl Shared {
             memory: ClientMemory::new(settings.untaken_bytes_max),
             throttle: Throttle::default(),
             peers: Peers::default(),
+            requests: Requests::default(),
             map: SlotMap::default(),
             failover: Failover::default(),
             replica_links: ReplicaLinks::default(),
             stats: Statistics::new(!seed),
             keyspaces: Keyspaces::default(),
+            key_ranges: KeyRanges::default(),
             last_reads: LastReads::default(),
             refusals: Refusals::default(),
             random: SplitMix64::new(seed),

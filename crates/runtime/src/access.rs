@@ -33,7 +33,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::control_loop::AdminCall;
 use super::directory::random_bytes;
-use crate::users_of;
+use crate::{SaveCall, users_of};
 
 /// The waiting logins of clients that seem to have left, at most. Further ones are refused.
 const DEPARTED_LOGINS_MAX: usize = 64;
@@ -80,6 +80,8 @@ pub(super) struct Authenticator {
     failed: Arc<AtomicU64>,
     /// Commands that no change grants to a user.
     pub(super) denied_commands: Arc<BTreeSet<String>>,
+    /// Where `SAVE` and `BGSAVE` go.
+    pub(super) saves: Option<mpsc::Sender<SaveCall>>,
 }
 
 impl Authenticator {
@@ -96,6 +98,7 @@ impl Authenticator {
             hashing: Arc::new(Semaphore::new(1)),
             failed: Arc::default(),
             denied_commands: Arc::default(),
+            saves: None,
         })
     }
 
@@ -154,6 +157,12 @@ impl Authenticator {
                 self.bound(database, bytes_max, policy).await?;
                 Ok(ErrandDone::Changed)
             }
+            Errand::RemoveBounds(databases) => {
+                for database in databases {
+                    self.bound(database, None, None).await?;
+                }
+                Ok(ErrandDone::Changed)
+            }
             Errand::DeleteUsers { names } => {
                 let mut deleted = 0;
                 for name in names {
@@ -172,7 +181,24 @@ impl Authenticator {
                 let drawn = digits.chars().take(bits.div_ceil(4)).collect();
                 Ok(ErrandDone::Drawn(drawn))
             }
+            Errand::Save { in_background } => {
+                let saved = self.save(in_background).await;
+                saved
+                    .ok_or_else(|| refused("this node cannot write an RDB file now"))?
+                    .map_err(ErrandError::Refused)?;
+                Ok(ErrandDone::Changed)
+            }
         }
+    }
+
+    async fn save(&self, in_background: bool) -> Option<Result<(), String>> {
+        let (outcome, awaited) = tokio::sync::oneshot::channel();
+        let call = SaveCall {
+            in_background,
+            outcome,
+        };
+        self.saves.as_ref()?.send(call).await.ok()?;
+        awaited.await.ok()
     }
 
     async fn log_in(&self, name: &[u8], password: Bytes) -> Result<Arc<User>, ErrandError> {
@@ -297,6 +323,14 @@ impl Authenticator {
         bytes_max: Option<u64>,
         policy: Option<EvictionPolicy>,
     ) -> Result<(), ErrandError> {
+        // An older leader could not decode the request.
+        if policy == Some(EvictionPolicy::NoEviction)
+            && self.view.borrow().level < levels::SIZE_CAPS
+        {
+            return Err(refused(
+                "a size cap needs feature level 16: upgrade all members",
+            ));
+        }
         let limit = bytes_max.zip(policy);
         let ask = match limit {
             Some((bytes_max, policy)) => RingRequest::SetEviction {
@@ -311,8 +345,8 @@ impl Authenticator {
         };
         self.agree(ask).await.map_err(|why| refused(&why))?;
         let is_known = |view: &ClusterView| match limit {
-            Some(_) => view.limit_of(database) == limit,
-            None => view.bounds.get(&database).copied() == bytes_max,
+            Some(_) => view.limit_or_cap_of(database) == limit,
+            None => view.limit_or_cap_of(database).map(|(bytes, _)| bytes) == bytes_max,
         };
         self.comes_to(is_known).await;
         Ok(())

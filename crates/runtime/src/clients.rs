@@ -27,7 +27,6 @@ use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_node::api::Submit as _;
 use mds_node::front::{Endpoint, Errand, Frontend, Layout, LinkEvent};
-use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -37,7 +36,7 @@ use super::clock;
 use super::connection::Connection;
 use super::data_loop::DataLoop;
 use super::io_threads::Party;
-use super::protection::PROTECTED;
+use super::protection::{PROTECTED, Protection};
 use super::script_threads::Work;
 use super::socket::{Socket, read_bytes_max};
 use super::stop::Delivery;
@@ -76,6 +75,7 @@ const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 /// A connection of a client.
 pub(super) struct Client {
     from: IpAddr,
+    service: Service,
     pub(super) socket: Socket,
     is_input_closed: Cell<bool>,
     /// Dropping it tells the task of the client's login that the client has probably left.
@@ -116,13 +116,6 @@ async fn accept(listener: &Listener) -> std::io::Result<Arrival> {
             }
         }
     })
-}
-
-/// Each node takes the ids of its clients from a range of its own. So a node refuses
-/// `CLIENT TRACKING ... REDIRECT` to a connection that a load balancer sent to another node, and
-/// does not mistake one of its own for it. Ids stay below 2^53, where JavaScript is exact.
-pub(super) fn first_client_id(node: NodeId) -> u64 {
-    (node.0 % (1 << 20)) << 32
 }
 
 impl Client {
@@ -264,7 +257,7 @@ impl DataLoop {
 
     fn open_client(&self, service: Service, arrival: Arrival) -> Option<(u64, Socket)> {
         self.apply_users();
-        let conn = first_client_id(self.view.borrow().me) + self.number();
+        let conn = self.number();
         let outlet = match arrival.connection {
             Connection::Tcp(stream) => {
                 if let Some(after) = self.front.borrow().keepalive() {
@@ -289,6 +282,7 @@ impl DataLoop {
         let socket = Socket::new(outlet, party, &self.io_threads)?;
         let client = Client {
             from: arrival.from,
+            service,
             socket: socket.clone(),
             is_input_closed: Cell::new(false),
             login: Cell::new(None),
@@ -307,11 +301,21 @@ impl DataLoop {
         Some((conn, socket))
     }
 
+    fn protection_at(&self, service: Service) -> Protection {
+        match service {
+            Service::Cluster => self.protection,
+            Service::Single => self.protection.at_single_port(),
+        }
+    }
+
     /// Ends the connections of those who would not be let in any more. For a moment after its birth
     /// a cluster has not agreed yet on whom it serves.
     pub(super) fn end_refused(&self, view: &ClusterView) {
         for client in self.clients.borrow().values() {
-            if self.protection.refuses(view, client.from) {
+            if self
+                .protection_at(client.service)
+                .refuses(view, client.from)
+            {
                 client.socket.end();
             }
         }
@@ -364,7 +368,7 @@ pub(super) async fn accept_task(
                 let why = if shared.clients.borrow().len() >= clients_max {
                     Some(TOO_MANY_CLIENTS.to_owned())
                 } else if shared
-                    .protection
+                    .protection_at(service)
                     .refuses(&shared.view.borrow(), arrival.from)
                 {
                     Some(format!("-DENIED {PROTECTED}\r\n"))

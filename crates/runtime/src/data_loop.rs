@@ -226,6 +226,9 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     mds_exec::limit_time(recent_processor_time);
     let (run_done, runs_done) = mpsc::unbounded_channel();
     let budget = *parts.memory.budget();
+    if let Some(limit) = budget.limit {
+        mds_exec::limit_kept_memory((limit / 16) as usize);
+    }
     let io_threads = IoThreads::start(parts.io_threads, &parts.memory, &parts.requests)?;
     let shared = Rc::new(DataLoop {
         io_threads: Rc::new(io_threads),

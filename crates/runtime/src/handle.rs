@@ -360,20 +360,26 @@ impl NodeHandle {
     /// database limit and no record, not even a tombstone. False if that is not known. Blocking.
     pub fn is_unused(&self) -> bool {
         let view = self.view();
-        let (Some(config), Some(reader)) = (&view.config, self.reader.get()) else {
-            return false;
-        };
-        let is_empty = |partition| {
-            let page = reader.scan_page(PartitionId(partition), None, 1, 1);
-            page.is_ok_and(|(records, has_more)| records.is_empty() && !has_more)
-        };
         self.condition().is_ready()
             && view.members.len() == 1
             && view.access.users.is_empty()
             && view.bounds.is_empty()
-            // A pending batch may be acknowledged. It is checked first, since it may be merged now.
-            && (reader.acceptors().values()).all(|it| it.last().writes().is_empty())
-            && (0..config.partition_count).all(is_empty)
+            && self.has_records() == Some(false)
+    }
+
+    /// Whether the store has any record, be it a tombstone or an unreadable one. `None` until the
+    /// store is open. Blocking.
+    pub fn has_records(&self) -> Option<bool> {
+        let partition_count = self.view().config.as_ref()?.partition_count;
+        let reader = self.reader.get()?;
+        let is_empty = |partition| {
+            let page = reader.scan_page(PartitionId(partition), None, 1, 1);
+            page.is_ok_and(|(records, has_more)| records.is_empty() && !has_more)
+        };
+        // A pending batch may be acknowledged. It is checked first, since it may be merged now.
+        let has_pending =
+            (reader.acceptors().values()).any(|acceptor| !acceptor.last().writes().is_empty());
+        Some(has_pending || !(0..partition_count).all(is_empty))
     }
 
     /// What this replica holds of each partition. Reads everything: for tests and people, not for

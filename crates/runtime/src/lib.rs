@@ -75,7 +75,7 @@ pub use introductions::Introductions;
 pub use io_threads::default_io_threads;
 pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
-pub use rdb::{RdbCall, RdbCalls};
+pub use rdb::{RdbCall, RdbCalls, SaveCall};
 pub use transport::{introduce, is_other_cluster};
 pub use usage::{Count, CountScope, Progress, Recount};
 pub use users::users_of;
@@ -135,6 +135,8 @@ pub struct NodeConfig {
     pub single_listen_extra: Vec<std::net::SocketAddr>,
     /// Commands that this node denies to every user that it changes, in lower case.
     pub denied_commands: std::collections::BTreeSet<String>,
+    /// Where `SAVE` and `BGSAVE` go. Without it they fail.
+    pub saves: Option<mpsc::Sender<SaveCall>>,
     /// The client ports stay closed while this is false. Each drops its copy when it listens.
     pub may_open: watch::Receiver<bool>,
     /// Client connections at most.
@@ -249,6 +251,7 @@ impl Runtime {
         let mut access = Authenticator::new(view.clone(), admin_tx.clone())
             .map_err(|error| NodeError::new("cannot get random numbers", error))?;
         access.denied_commands = Arc::new(config.denied_commands.clone());
+        access.saves = config.saves.clone();
         let (peers_tx, peers) = mpsc::channel(ACCEPTED_PEERS_MAX);
         let (inquiries_tx, inquiries) = mpsc::channel(INQUIRIES_MAX);
         let (rdb_calls_tx, rdb_calls) = mpsc::channel(INQUIRIES_MAX);

@@ -68,7 +68,9 @@ impl ClientPort {
     /// Takes a further address of the single Redis. `[::]` is for IPv6 alone here, so that it can
     /// stand beside `0.0.0.0`.
     pub(super) fn bind_extra(addr: SocketAddr) -> Result<ClientPort, NodeError> {
-        let what = format!("cannot listen on {addr} (single_listen_extra or sentinel_listen)");
+        let what = format!(
+            "cannot listen on {addr} (single_listen_extra, sentinel_listen or replica_listen)"
+        );
         let socket = bind(addr, addr.is_ipv6()).map_err(|error| NodeError::new(what, error))?;
         Ok(ClientPort {
             socket: Bound::Tcp(socket),

@@ -109,8 +109,8 @@ impl Driver for Outputs<'_> {
         self.0.front.borrow().all_news()
     }
 
-    fn hear(&mut self, from: NodeId, news: News) {
-        self.0.front.borrow_mut().on_news(from, news);
+    fn hear(&mut self, core: &mut Node, now: Now, from: NodeId, news: News) {
+        self.0.front.borrow_mut().on_news(now, from, news, core);
     }
 
     fn describe(&mut self, _: &mut Node, inquiries: Vec<Inquiry>) {

@@ -16,7 +16,6 @@ use bytes::BytesMut;
 use mds_node::front::{Caller, Layout};
 use tokio::sync::{Notify, mpsc};
 
-use super::clients::first_client_id;
 use super::data_loop::DataLoop;
 
 /// Commands to run on one connection.
@@ -46,7 +45,7 @@ async fn pipeline_task(shared: Rc<DataLoop>, (pipeline, caller): PipelineCall) {
         mut input,
     } = pipeline;
     shared.apply_users();
-    let conn = first_client_id(shared.view.borrow().me) + shared.number();
+    let conn = shared.number();
     let changed = Rc::new(Notify::new());
     shared.pipelines.borrow_mut().insert(conn, changed.clone());
     shared.front.borrow_mut().open_for(conn, who);

@@ -26,13 +26,24 @@ pub enum Protection {
     On,
     /// They do not.
     Off,
+    /// They need none at the single-Redis port. The other ports are as with `Auto`.
+    OffAtSinglePort,
 }
 
 impl Protection {
+    /// What holds at the single-Redis port.
+    #[must_use]
+    pub fn at_single_port(self) -> Protection {
+        match self {
+            Protection::OffAtSinglePort => Protection::Off,
+            other => other,
+        }
+    }
+
     /// Whether a client at this address is refused.
     pub fn refuses(self, view: &ClusterView, from: IpAddr) -> bool {
         let is_guarded = match self {
-            Protection::Auto => view.access.is_guarded,
+            Protection::Auto | Protection::OffAtSinglePort => view.access.is_guarded,
             Protection::On => true,
             Protection::Off => false,
         };
@@ -66,6 +77,9 @@ mod tests {
         });
         assert!(refused(Protection::Auto, &view, "192.0.2.1"));
         assert!(!refused(Protection::Off, &view, "192.0.2.1"));
+        let of_redis = Protection::OffAtSinglePort;
+        assert!(refused(of_redis, &view, "192.0.2.1"));
+        assert!(!refused(of_redis.at_single_port(), &view, "192.0.2.1"));
         for own in ["127.0.0.1", "127.1.2.3", "::1", "::ffff:127.0.0.1"] {
             assert!(!refused(Protection::On, &view, own), "{own}");
         }

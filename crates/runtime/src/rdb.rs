@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use mds_node::front::{LinkEvent, LinkReport, RdbRequest};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::backlog::Piece;
@@ -45,6 +45,14 @@ pub struct RdbCall {
     pub events: mpsc::Receiver<LinkEvent>,
     /// What that link tells the front-end.
     pub reports: watch::Sender<LinkReport>,
+}
+
+/// A client's `SAVE` or `BGSAVE`.
+pub struct SaveCall {
+    /// Whether the outcome is sent when the work has begun.
+    pub in_background: bool,
+    /// Where the outcome goes, with the reason of a failure.
+    pub outcome: oneshot::Sender<Result<(), String>>,
 }
 
 impl DataLoop {

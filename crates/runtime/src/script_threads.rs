@@ -31,6 +31,7 @@ pub(super) enum Work {
 enum Pool {
     Rounds,
     Database(u8),
+    OwnCopy(u8),
     Front,
 }
 
@@ -59,6 +60,9 @@ impl WorkDone {
 
 /// Lua's parser, `pcall` and coroutines go 200 levels deep.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
+
+/// A thread that has no work for this long frees its Lua state.
+const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// How long a script keeps its processor while others may want it.
 const SLICE_NS: u64 = 200_000;
@@ -89,6 +93,7 @@ impl ScriptThreads {
     pub(super) fn run(&mut self, run: Work) {
         let (pool, threads) = match &run {
             Work::Node(job, _) => match job.database() {
+                Some(database) if job.reads_own_copy() => (Pool::OwnCopy(database), 1),
                 Some(database) => (Pool::Database(database), 1),
                 None => (Pool::Rounds, self.threads),
             },
@@ -129,12 +134,21 @@ fn start(waiting: Arc<Mutex<Receiver<Work>>>, done: UnboundedSender<WorkDone>) {
     }
 }
 
+/// Waits for the next item of a shared queue, and calls `on_idle` if that takes long. Another
+/// thread may hold the lock for as long as the queue is empty, so the wait for the lock counts too.
+fn next<T>(waiting: &Mutex<Receiver<T>>, idle: Duration, on_idle: impl FnOnce()) -> Option<T> {
+    let soon = waiting
+        .try_lock_for(idle)
+        .and_then(|queue| queue.recv_timeout(idle).ok());
+    soon.or_else(|| {
+        on_idle();
+        waiting.lock().recv().ok()
+    })
+}
+
 fn work(waiting: &Mutex<Receiver<Work>>, done: &UnboundedSender<WorkDone>) {
     mds_exec::limit_time(give_way);
-    loop {
-        let Ok(run) = waiting.lock().recv() else {
-            return;
-        };
+    while let Some(run) = next(waiting, IDLE_MAX, mds_exec::forget_engine) {
         if done.send(run.run()).is_err() {
             return;
         }
@@ -151,4 +165,30 @@ fn give_way() -> Duration {
         OFFERED_NS.set(clock::now().mono_ns);
     }
     Duration::from_nanos(now_ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_is_idle_also_while_another_one_holds_the_queue() {
+        let (items, waiting) = channel();
+        let waiting = Mutex::new(waiting);
+        let (idled, has_idled) = channel();
+        let held = waiting.lock();
+        std::thread::scope(|scope| {
+            let wait = || {
+                next(&waiting, Duration::from_millis(1), || {
+                    idled.send(()).unwrap()
+                })
+            };
+            let thread = scope.spawn(wait);
+            let was_idle = has_idled.recv_timeout(Duration::from_secs(60));
+            drop(held);
+            items.send(7).unwrap();
+            assert_eq!(thread.join().unwrap(), Some(7));
+            assert_eq!(was_idle, Ok(()));
+        });
+    }
 }

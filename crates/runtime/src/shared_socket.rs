@@ -573,6 +573,7 @@ mod tests {
         std::fs::write(path("crt"), certificate).unwrap();
         std::fs::write(path("key"), key.serialize_pem()).unwrap();
         let keyring = mds_tls::Keyring::open(mds_tls::Files {
+            requires_tls_1_3: false,
             certificate: path("crt"),
             key: path("key"),
             authority: Some(path("crt")),

@@ -208,15 +208,13 @@ impl Counter {
         let mut inventory = Inventory::default();
         let mut failure = None;
         for partition in partitions {
-            let has_totals = self.scope == CountScope::Totals
-                && inventory
-                    .add_totals(reader, *partition, began.wall_ms(), &pace)
-                    .is_ok();
-            if !has_totals {
-                let on_page = |records| self.advance(|progress| progress.records += records as u64);
-                let read = inventory.read(reader, *partition, began.wall_ms(), &pace, on_page);
-                failure = failure.or(read.err());
-            }
+            let wall_ms = began.wall_ms();
+            let on_page = |records| self.advance(|progress| progress.records += records as u64);
+            let added = match self.scope {
+                CountScope::Totals => inventory.add_totals(reader, *partition, wall_ms, &pace),
+                CountScope::BigKeys => inventory.read(reader, *partition, wall_ms, &pace, on_page),
+            };
+            failure = failure.or(added.err());
             self.advance(|it| it.partitions_done += 1);
         }
         if let Some(error) = failure {

@@ -8,7 +8,7 @@ use mds_backup::format::{Catalog, Continuous};
 use mds_backup::{Api, Location, Reads, Request, Response, Unwatched};
 use mds_cli::location::open_location;
 use mds_cli::output::Failure;
-use mds_http::{App, BackupRoutes};
+use mds_http::{App, LocalRoutes};
 use mds_types::NodeId;
 use tokio::sync::{oneshot, watch};
 
@@ -18,16 +18,14 @@ use crate::config::NodeConfig;
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
 /// The routes of the node in this process. They need no port, certificate or password.
-struct Inside(BackupRoutes);
+struct Inside(LocalRoutes);
 
 impl Api for Inside {
     fn exchange(&self, request: &Request) -> Result<Response, String> {
-        let head = ureq::http::Request::builder();
-        let head = head.method(&request.method).uri(&request.path);
-        let sent = head.body(request.body.clone().unwrap_or_default());
-        let sent = sent.map_err(|error| error.to_string())?;
-        let response = self.0.call(sent, request.timeout);
-        let response = response.ok_or("this node is overloaded, or has stopped")?;
+        let body = request.body.clone().unwrap_or_default();
+        let response = self
+            .0
+            .call(&request.method, &request.path, body, request.timeout)?;
         Ok(Response {
             status: response.status(),
             body: response.into_body(),
@@ -99,7 +97,7 @@ impl NodeBackup {
             let catalog = catalog.map_err(|error| error.to_string())?;
             Ok(catalog.listing(mds_runtime::now().wall_ms()))
         });
-        let api = Inside(BackupRoutes::new(app));
+        let api = Inside(LocalRoutes::new(app));
         let (stop, is_stopped) = watch::channel(false);
         let (finished, has_finished) = oneshot::channel::<()>();
         let follow = move || {

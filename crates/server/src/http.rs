@@ -29,8 +29,9 @@ pub fn config_fields(effective: &Effective) -> Vec<FieldBody> {
 impl From<Effective> for Settings {
     fn from(effective: Effective) -> Settings {
         let fields = config_fields(&effective);
+        let protection = crate::serve::protection(&effective);
+        let replicas_min = effective.redis.replicas_min;
         let config = effective.config;
-        let protection = crate::serve::protection(&config);
         let info = config.member_info();
         let single_addr = config
             .single_addr()
@@ -44,6 +45,7 @@ impl From<Effective> for Settings {
         Settings {
             info,
             single_addr,
+            replicas_min,
             serves_tls: config.tls_clients != crate::config::TlsMode::Off,
             sentinel_name: config.sentinel_names.into_iter().next(),
             seeds: config.seeds,

@@ -18,6 +18,7 @@ pub mod http;
 pub mod lab;
 mod memory;
 mod network;
+mod redis_files;
 pub mod serve;
 mod start;
 

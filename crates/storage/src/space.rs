@@ -62,6 +62,25 @@ impl DiskSpace {
     }
 }
 
+/// Whose free space a copy of partitions uses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CopyTarget {
+    /// A new node in a change that removes a lost one. Redundancy is worth half of its reserve.
+    Replacement,
+    /// Any other node. It has to go on taking writes.
+    Other,
+}
+
+impl CopyTarget {
+    /// A node copies no partitions that a ring change gives it with less free space than this.
+    pub fn free_bytes_min(self, reserve_bytes: u64) -> u64 {
+        match self {
+            CopyTarget::Replacement => reserve_bytes / 2,
+            CopyTarget::Other => reserve_bytes.saturating_add(reserve_bytes / 4),
+        }
+    }
+}
+
 /// The reserve of one disk. The default is no reserve.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Reserve {

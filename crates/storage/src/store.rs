@@ -111,7 +111,7 @@ pub use self::options::{
     LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
     StoreOptions, WIPE_KEYS_MAX, backup_epochs_of,
 };
-pub use self::order::DatabaseState;
+pub use self::order::{DatabaseState, MergedState};
 pub use self::pin::{PageLimit, Pin, PinnedPage, Since};
 pub use self::reader::{Lookup, StoreReader};
 pub use self::replaced::Previous;

@@ -38,6 +38,8 @@ pub struct Files {
     /// The authority's certificates: whoever has one of it may show it. Nodes need it among each
     /// other.
     pub authority: Option<PathBuf>,
+    /// Whether clients with TLS 1.2 are refused.
+    pub requires_tls_1_3: bool,
 }
 
 /// Why there is no TLS.
@@ -316,7 +318,12 @@ pub(crate) fn shown(path: &Path) -> String {
     path.display().to_string()
 }
 
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it is the library of all our cryptography"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
@@ -339,9 +346,12 @@ fn load(files: &Files, bytes: Vec<Vec<u8>>, is_for_nodes: bool) -> Result<Loaded
     }
     let serving = |verifier: Option<Arc<dyn ClientCertVerifier>>| {
         let builder = ServerConfig::builder_with_provider(provider());
-        let builder = builder
-            .with_safe_default_protocol_versions()
-            .map_err(pair)?;
+        let versions = if files.requires_tls_1_3 {
+            &[&rustls::version::TLS13][..]
+        } else {
+            rustls::DEFAULT_VERSIONS
+        };
+        let builder = builder.with_protocol_versions(versions).map_err(pair)?;
         let builder = match verifier {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
@@ -527,6 +537,7 @@ pub(crate) mod tests {
             std::fs::write(path("crt"), certificate.pem()).unwrap();
             std::fs::write(path("key"), key.serialize_pem()).unwrap();
             Files {
+                requires_tls_1_3: false,
                 certificate: path("crt"),
                 key: path("key"),
                 authority: Some(self.directory.path().join("ca.crt")),

@@ -35,7 +35,7 @@ pub mod token;
 
 pub use advice::{explained, is_untrusted};
 pub use client::client_config;
-pub use keyring::{AmongNodes, Files, Keyring, NODE_NAME, TlsError};
+pub use keyring::{AmongNodes, Files, Keyring, NODE_NAME, TlsError, provider};
 pub use mode::{Mode, Tls};
 pub use pacing::handshake_turn;
 pub use seal::{Seal, SealError};

@@ -29,6 +29,12 @@ pub struct Source {
     /// reader that does not know the policy sets no limit that evicts more.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volatile_limits: BTreeMap<u8, u64>,
+    /// The size limits that refuse writes. Older nodes omit it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub size_caps: BTreeMap<u8, u64>,
+    /// Whether requests without a keyspace name the keys of database 0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub defaults_to_database_0: bool,
     /// A rough size of one copy of all data, for a progress bar.
     pub bytes_estimate: u64,
 }

@@ -47,6 +47,13 @@ fn set(master: &mut Master, name: &str, value: i64) -> Result<()> {
         .map(drop)
 }
 
+/// Whether all masters let this user change the setting. It is set to the value that it has.
+pub fn is_possible(masters: &mut [Master]) -> bool {
+    let set_again =
+        |master: &mut Master| get(master, LAG).and_then(|lag_s| set(master, LAG, lag_s));
+    masters.iter_mut().try_for_each(set_again).is_ok()
+}
+
 /// Fences the masters that a session follows.
 pub(crate) fn raise(session: &mut Session<'_>, masters: &mut [Master]) -> Result<()> {
     let mut fences = Vec::new();

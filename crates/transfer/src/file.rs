@@ -57,9 +57,11 @@ fn read_unpacked(
 ) -> Result<()> {
     let start = input.fill_buf()?;
     let text = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start);
+    // The buffer may hold only a few bytes.
+    let begins_with = |magic: &[u8]| start.starts_with(magic) || magic.starts_with(start);
     match start {
         [] => Ok(()),
-        [b'R', ..] | [b'V', ..] => {
+        _ if begins_with(b"REDIS") || begins_with(b"VALKEY") => {
             let length = rdb::read(input, importer)?;
             match input.fill_buf()? {
                 [] => Ok(()),
@@ -70,7 +72,7 @@ fn read_unpacked(
                 )),
             }
         }
-        [b'*' | b'#', ..] => aof::read(input, 0, is_last, importer),
+        _ if begins_with(b"*") || begins_with(b"#TS:") => aof::read(input, 0, is_last, importer),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] => {
             bad_input("the file is in UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`")
         }
@@ -80,6 +82,8 @@ fn read_unpacked(
         _ if matches!(text.trim_ascii_start(), [] | [b'{' | b'[', ..]) => {
             json_lines::read(input, importer)
         }
-        _ => bad_input("this is not an RDB file, an append-only file or JSON Lines"),
+        _ => json_lines::read(input, importer).map_err(|error| {
+            error.followed_by(". This is not an RDB file or an append-only file either")
+        }),
     }
 }

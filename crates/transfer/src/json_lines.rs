@@ -78,15 +78,22 @@ pub(crate) fn read(input: &mut dyn BufRead, sink: &mut dyn Sink) -> Result<()> {
 
 fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result<()> {
     if !text.starts_with(b"{") {
-        return bad_input(r#"each line must be one object, such as {"key":"k","value":"v"}"#);
+        return bad_input(format!(
+            "each line must be one object, such as {{\"key\":\"k\",\"value\":\"v\"}}, and JSON \
+             Lines has no comments or headers, but this one is {}",
+            shown(text)
+        ));
     }
     let mut line: Line = serde_json::from_slice(text).map_err(|error| {
         let why = error
             .to_string()
             .replace(" at line 1 column ", " at column ");
-        Error::Input(match error.is_eof() {
-            true => format!("{why}: the file is truncated, or an object takes several lines"),
-            false => why,
+        Error::Input(if error.is_eof() {
+            format!("{why}: the file is truncated, or an object takes several lines")
+        } else if text.contains(&b'\r') {
+            format!("{why}: it has a carriage return, but only a line feed ends a line")
+        } else {
+            why
         })
     })?;
     let kind = match line.kind.as_deref().unwrap_or("string") {

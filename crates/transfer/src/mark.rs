@@ -10,6 +10,7 @@
 //!    snapshot lists it.
 //! 2. Copies that were counted among other replicas close no key. When a partition has moved, each
 //!    replica that has stayed lists its unsettled keys once more. All replicas have the others.
+//!    If it leaves before that, the partition is read in full.
 
 use bytes::Bytes;
 use mds_types::changes::{Change, Frontier};
@@ -115,8 +116,12 @@ impl Mark {
         if !self.has_moved(now) {
             return true;
         }
-        let gone = before.nodes.iter().filter(|node| !now.nodes.contains(node));
-        !before.nodes.is_empty() && gone.count() < before.copies.into()
+        let gone = Vec::from_iter(before.nodes.iter().filter(|node| !now.nodes.contains(node)));
+        // Keys that were closed before an earlier move may have had their only copy there.
+        let was_not_read = |node: &&_| self.frontier.read_before_move.contains(*node);
+        !before.nodes.is_empty()
+            && gone.len() < before.copies.into()
+            && !gone.iter().any(was_not_read)
     }
 
     pub(crate) fn open_after(&self, after: Option<&Bytes>) -> &[OpenKey] {
@@ -206,6 +211,16 @@ mod tests {
             mark.frontier = mark.advanced_to(frontier_of(members), &now);
             mark.tracking = now.clone();
         }
+    }
+
+    #[test]
+    fn no_mark_outlasts_a_replica_that_has_not_been_read_since_a_move() {
+        let moved = among(&[1, 2, 4]);
+        let mut mark = mark_among(&[1, 2, 3]).for_reading(&moved).unwrap();
+        mark.frontier = mark.advanced_to(frontier_of(&[2, 4]), &moved);
+        mark.tracking = moved;
+        assert!(!mark.holds_for(&among(&[2, 4, 5])));
+        assert!(mark.holds_for(&among(&[1, 4, 5])));
     }
 
     #[test]

@@ -195,6 +195,11 @@ impl Note {
         Note::parse(text).is_ok_and(|note| note.replaces_all && note.stage != Stage::Closed)
     }
 
+    /// Whether the load with this note has all data of a server that takes no more writes.
+    pub fn is_fenced_cut_over(text: &str) -> bool {
+        Note::parse(text).is_ok_and(|note| note.stage == Stage::Loaded && !note.fences.is_empty())
+    }
+
     /// A version without scopes must not understand a restore: its abort would delete all keys.
     fn text(&self) -> String {
         match self.scope {

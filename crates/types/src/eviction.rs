@@ -13,6 +13,9 @@ pub enum EvictionPolicy {
     /// The keys with a TTL.
     #[serde(rename = "volatile-lru")]
     Volatile,
+    /// All keys count and none is evicted: writes that add data are refused above the limit.
+    #[serde(rename = "noeviction")]
+    NoEviction,
 }
 
 impl EvictionPolicy {
@@ -30,6 +33,7 @@ impl EvictionPolicy {
         match self {
             EvictionPolicy::AllKeys => "allkeys-lru",
             EvictionPolicy::Volatile => "volatile-lru",
+            EvictionPolicy::NoEviction => "noeviction",
         }
     }
 }

@@ -26,7 +26,7 @@ impl FeatureLevel {
     pub const FLOOR: FeatureLevel = FeatureLevel(15);
 
     /// The highest level that this version supports.
-    pub const KNOWN: FeatureLevel = FeatureLevel(15);
+    pub const KNOWN: FeatureLevel = FeatureLevel(16);
 }
 
 impl fmt::Display for FeatureLevel {

@@ -42,6 +42,8 @@ pub struct TopologyMember {
     pub zone: String,
     /// Its share.
     pub weight: u32,
+    /// The former member whose partitions it has taken over. Placement hashes that ID instead.
+    pub placed_as: Option<NodeId>,
 }
 
 impl TopologyMember {
@@ -52,7 +54,13 @@ impl TopologyMember {
             region: info.region.clone(),
             zone: info.zone.clone(),
             weight: info.weight,
+            placed_as: None,
         }
+    }
+
+    /// The ID that placement hashes. No other member of its ring has the same.
+    pub fn seed(&self) -> NodeId {
+        self.placed_as.unwrap_or(self.node)
     }
 
     /// Its region and zone as one name. Zones of different regions are different zones.
@@ -275,23 +283,32 @@ impl From<StoredInfo> for MemberInfo {
     }
 }
 
+/// Separates the location from [`TopologyMember::placed_as`], which needs feature level 16.
+const LOCATION_END: char = '\u{1e}';
+
 /// The node, its location and its weight.
 type StoredMember = (NodeId, String, u32);
 
 impl From<TopologyMember> for StoredMember {
     fn from(member: TopologyMember) -> StoredMember {
-        (member.node, member.location(), member.weight)
+        let mut location = member.location();
+        if let Some(seed) = member.placed_as {
+            location += &format!("{LOCATION_END}{seed}");
+        }
+        (member.node, location, member.weight)
     }
 }
 
 impl From<StoredMember> for TopologyMember {
     fn from((node, location, weight): StoredMember) -> TopologyMember {
-        let (region, zone) = region_and_zone(&location);
+        let (location, seed) = location.split_once(LOCATION_END).unwrap_or((&location, ""));
+        let (region, zone) = region_and_zone(location);
         TopologyMember {
             node,
             region,
             zone,
             weight,
+            placed_as: seed.parse().ok(),
         }
     }
 }

@@ -29,6 +29,11 @@ image: mydatastore:0.7.0
 # When the write-ahead log is synced to disk: `always`, `interval:MS` or `os`.
 # fsync: "always"
 
+# Whether the user `default` gets a generated password, in the Secret `NAME-default-password`.
+# Defaults to true for a new cluster, and leaves an existing one as it is. With false, clients
+# need no password. Has no effect if `users` lists `default`.
+# generatePassword:
+
 # Image pull policy: Always, IfNotPresent or Never.
 # imagePullPolicy:
 

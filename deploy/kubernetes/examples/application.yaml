@@ -1,12 +1,7 @@
-# A database with a password, and an application that finds it through REDIS_URL. Requires the operator.
-#
-# First create the namespace and the Secrets, which should not be stored in a file:
+# A database with a generated password, and an application that reads it from the Secret shop-default-password.
+# Requires the operator.
 #
 #   kubectl create namespace shops
-#   new() { kubectl -n shops create secret generic "$@"; }
-#   password=$(openssl rand -hex 32)
-#   new shop-operator --from-literal=username=operator --from-literal=password=$(openssl rand -hex 32)
-#   new shop-redis --from-literal=password=$password --from-literal=url=redis://default:$password@shop.shops.svc:6379/0
 #   kubectl apply -f deploy/kubernetes/examples/application.yaml
 #   kubectl -n shops wait mds/shop --for=condition=Ready --timeout=5m
 #   kubectl -n shops logs --follow deployment/visits
@@ -21,12 +16,6 @@ spec:
   resources:
     requests: {cpu: 250m, memory: 512Mi}
     limits: {memory: 512Mi}
-  credentialsSecretName: shop-operator
-  users:
-    # Enough for job queues such as Sidekiq, Celery and BullMQ, without FLUSHALL, CONFIG or administration.
-    - name: default
-      rules: ["~*", "&*", "+@all", "-@dangerous", "+info"]
-      passwords: [{name: shop-redis}]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -41,10 +30,13 @@ spec:
         # restarted, if the database is not ready yet.
         - name: visits
           image: redis:7.4
-          command: [redis-cli, -e, --no-auth-warning, -u, $(REDIS_URL), -r, "-1", -i, "1", INCR, visits]
+          command: [redis-cli, -e, -h, shop, -p, "6379", -r, "-1", -i, "1", INCR, visits]
           env:
+            - name: REDISCLI_AUTH
+              valueFrom: {secretKeyRef: {name: shop-default-password, key: password}}
+            # Most applications take a URL. redis-cli would show it in the process list.
             - name: REDIS_URL
-              valueFrom: {secretKeyRef: {name: shop-redis, key: url}}
+              value: redis://default:$(REDISCLI_AUTH)@shop.shops.svc:6379/0
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       securityContext: {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
       terminationGracePeriodSeconds: 1

@@ -3,11 +3,11 @@
 # First create the namespace and the Secrets, which should not be stored in a file:
 #
 #   kubectl create namespace shops
-#   new() { kubectl -n shops create secret generic "$@"; }
-#   new shop-gossip --from-literal=gossip.key=$(openssl rand -hex 32)
-#   new shop-operator --from-literal=username=operator --from-literal=password=$(openssl rand -hex 32)
-#   new shop-app --from-literal=password=$(openssl rand -hex 32)
-#   new shop-metrics --from-literal=username=metrics --from-literal=password=$(openssl rand -hex 32)
+#   new() { openssl rand -hex 32 | tr -d '\n' | kubectl -n shops create secret generic "$@"; }
+#   new shop-gossip --from-file=gossip.key=/dev/stdin
+#   new shop-operator --from-file=password=/dev/stdin --from-literal=username=operator
+#   new shop-app --from-file=password=/dev/stdin
+#   new shop-metrics --from-file=password=/dev/stdin --from-literal=username=metrics
 #   kubectl apply -f deploy/kubernetes/examples/secure.yaml
 #
 # Without cert-manager, omit the Issuers, the Certificates and `tls.secretName`. The operator then creates the certificates.

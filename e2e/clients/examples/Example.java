@@ -27,7 +27,9 @@ public class Example {
                 return connection;
             }
         };
-        try (var jedis = new JedisCluster(provider, 5, Duration.ofSeconds(5))) {
+        var cluster = redis.clients.jedis.RedisClusterClient.builder().nodes(nodes).connectionProvider(provider)
+            .maxAttempts(5).maxTotalRetriesDuration(Duration.ofSeconds(5));
+        try (var jedis = cluster.build()) {
             System.out.println(store(jedis, "order", "paid"));
         }
 
@@ -37,7 +39,9 @@ public class Example {
         var third = DefaultJedisClientConfig.builder().password(password)
             .database(3).socketTimeoutMillis(3000).connectionTimeoutMillis(500).build();
         var sentinels = Set.of(new HostAndPort("127.0.0.1", 6101), new HostAndPort("127.0.0.1", 6102));
-        try (var single = new JedisSentineled("mymaster", third, sentinels, forSentinels)) {
+        var failover = RedisSentinelClient.builder().masterName("mymaster").clientConfig(third)
+            .sentinels(sentinels).sentinelClientConfig(forSentinels);
+        try (var single = failover.build()) {
             try (var transaction = single.multi()) {
                 transaction.set("a", "1");
                 transaction.incr("b");
@@ -45,13 +49,12 @@ public class Example {
             }
         }
 
-        // By default Lettuce never reloads the slot map, and adaptive refresh runs at most every 30 s.
+        // By default Lettuce reloads the slot map only after errors, and at most every 5 s.
         // The timeout of the URI limits how long a refresh waits for a failed node.
         var lettuce = RedisClusterClient.create(List.of(RedisURI.create("redis://127.0.0.1:7101?timeout=500ms")));
         lettuce.setOptions(ClusterClientOptions.builder()
             .socketOptions(SocketOptions.builder().connectTimeout(Duration.ofMillis(500)).build())
             .topologyRefreshOptions(ClusterTopologyRefreshOptions.builder()
-                .enableAllAdaptiveRefreshTriggers()
                 .adaptiveRefreshTriggersTimeout(Duration.ofMillis(500))
                 .refreshTriggersReconnectAttempts(1)
                 .enablePeriodicRefresh(Duration.ofSeconds(1))

@@ -18,8 +18,7 @@ import redis.clients.jedis.Connection;
 import redis.clients.jedis.ConnectionPoolConfig;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
-import redis.clients.jedis.JedisCluster;
-import redis.clients.jedis.JedisSentineled;
+import redis.clients.jedis.RedisSentinelClient;
 import redis.clients.jedis.UnifiedJedis;
 import redis.clients.jedis.providers.ClusterConnectionProvider;
 
@@ -54,8 +53,9 @@ public class Load {
         var config = DefaultJedisClientConfig.builder().socketTimeoutMillis(3000).connectionTimeoutMillis(500).build();
         var quick = DefaultJedisClientConfig.builder().timeoutMillis(500).build();
         UnifiedJedis client = "Sentinel".equals(System.getenv("MODE"))
-            ? new JedisSentineled(System.getenv("MASTER"), config, addresses, quick)
-            : new JedisCluster(
+            ? RedisSentinelClient.builder().masterName(System.getenv("MASTER")).clientConfig(config)
+                .sentinels(addresses).sentinelClientConfig(quick).build()
+            : redis.clients.jedis.RedisClusterClient.builder().nodes(addresses).connectionProvider(
                 new ClusterConnectionProvider(addresses, quick, new ConnectionPoolConfig(), Duration.ofSeconds(1)) {
                     @Override
                     public Connection getConnection(CommandArguments command) {
@@ -63,7 +63,7 @@ public class Load {
                         connection.setSoTimeout(3000);
                         return connection;
                     }
-                }, 5, Duration.ofSeconds(5));
+                }).maxAttempts(5).maxTotalRetriesDuration(Duration.ofSeconds(5)).build();
         return key -> {
             client.set(key, "v");
             client.get(key);
@@ -87,8 +87,7 @@ public class Load {
         // Off by default: without it Lettuce never hears of nodes that come.
         var refresh = ClusterTopologyRefreshOptions.builder()
             .enablePeriodicRefresh(Duration.ofSeconds(1))
-            .enableAllAdaptiveRefreshTriggers()
-            // Else it looks once in 30 seconds, however much happens.
+            // Else it looks once in 5 seconds, however much happens.
             .adaptiveRefreshTriggersTimeout(Duration.ofMillis(500))
             .refreshTriggersReconnectAttempts(1)
             .build();

@@ -298,6 +298,10 @@ mutations! {
     ResentJoinsOpenRun,
     /// A sequencer answers commands that have run on top of a batch in flight.
     RunAheadAnswered,
+    /// A read of the replica port sees records of several batches.
+    OwnCopyMixesBatches,
+    /// It sees an older state than the read before it, which the sequencer has answered.
+    OwnCopyGoesBack,
     /// A read that is sent again runs behind a later write of its connection.
     ReadReplyNotKept,
     /// A plain write goes to a database's replicas without the sequencer.
@@ -563,6 +567,9 @@ impl Mutation {
                 | Mutation::BatchEpochFalls
                 | Mutation::BootIgnored
                 | Mutation::RivalsDuel
+                // `crates/node/src/tests/own_copy.rs` has these.
+                | Mutation::OwnCopyMixesBatches
+                | Mutation::OwnCopyGoesBack
                 // `crates/node/src/tests/network.rs` has these.
                 | Mutation::OneComplaintDemotes
                 | Mutation::ThinLinkFlooded

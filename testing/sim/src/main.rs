@@ -39,6 +39,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Nodes of a cluster, at least: below it no quorum survives the loss of one.
 const NODES_MIN: u64 = 3;
 
+/// With fewer zones, no quorum survives the loss of one.
+const ZONES_MIN: u64 = 3;
+
 /// At most. What is exchanged at birth grows with their square: two hundred take minutes.
 const NODES_MAX: u64 = 200;
 
@@ -167,6 +170,9 @@ struct ClusterArgs {
     /// Initial number of nodes, 3 to 200. Default: three, or five in some seeds.
     #[arg(long, value_parser = clap::value_parser!(u64).range(NODES_MIN..=NODES_MAX))]
     nodes: Option<u64>,
+    /// Deals the nodes over this many zones. With --recipes, a zone is destroyed and replaced.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(ZONES_MIN..=NODES_MAX))]
+    zones: Option<u64>,
     /// Always enables Paxos, and adds clients that increment counters. Default: in most seeds.
     #[arg(long)]
     votes: bool,
@@ -216,6 +222,7 @@ impl ClusterArgs {
         let flags = [
             (self.classic, "classic"),
             (self.nodes.is_some(), "nodes"),
+            (self.zones.is_some(), "zones"),
             (self.steady, "steady"),
             (self.backups, "backups"),
             (self.deltas, "deltas"),
@@ -274,8 +281,12 @@ impl ClusterArgs {
         }
         for option in self.preset_options() {
             command += &format!(" --{option}");
-            let value = self.nodes.filter(|_| option == "nodes");
-            command.extend(value.map(|nodes| format!(" {nodes}")));
+            let count = match option {
+                "nodes" => self.nodes,
+                "zones" => self.zones,
+                _ => None,
+            };
+            command.extend(count.map(|count| format!(" {count}")));
         }
         command.extend(bug.map(|bug| format!(" --bug {bug}")));
         command
@@ -406,6 +417,7 @@ fn preset(cluster: &ClusterArgs) -> Settings {
     let needs_votes = cluster.absence || cluster.backups || cluster.deltas;
     let settings = Settings {
         nodes: cluster.nodes.map(|nodes| nodes as usize),
+        zones: cluster.zones.map(|zones| zones as usize),
         rings: cluster.steady.then(RingConfig::none),
         is_auto,
         backups: cluster.backups.then_some(true),
@@ -421,7 +433,8 @@ fn preset(cluster: &ClusterArgs) -> Settings {
         false => settings,
     };
     if cluster.recipes {
-        return settings.only_destroying(Destroyed::Drawn);
+        let destroyed = cluster.zones.map_or(Destroyed::Drawn, |_| Destroyed::Zone);
+        return settings.only_destroying(destroyed);
     }
     settings
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use mds_commands::search::{CATALOG_KEY, Catalog, KeyPage};
-use mds_commands::{Events, Found, Growth, PageCache, Reply, Sizes, Source};
+use mds_commands::{Events, Found, Growth, PageCache, Reply, Shortage, Sizes, Source};
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
 use mds_testdb::MemoryDatabase;
 use mds_testkit::allocations::elsewhere;
@@ -177,6 +177,7 @@ impl Inner {
             }),
             events: Events::default(),
             growth: Growth::Allowed,
+            shortage: Shortage::Disk,
         };
         let named = program
             .load()

@@ -233,6 +233,7 @@ pub fn three_members(
             region: String::new(),
             zone: info.zone.clone(),
             weight: info.weight,
+            placed_as: None,
         });
         let member = MemberView {
             incarnation: IncarnationId(number.into()),

@@ -11,4 +11,5 @@ pub mod corpus;
 pub mod costs;
 pub mod faulty_disk;
 pub mod one_key;
+pub mod process;
 pub mod released;

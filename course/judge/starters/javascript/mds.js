@@ -150,6 +150,7 @@ export class Cluster {
   #nodes = []
   /** The class of the nodes. @type {any} */
   #Database
+  #isInCall = false
 
   /** @param {string} url of the module whose default export is the class @param {string} file its name in errors */
   constructor(url, file) {
@@ -157,10 +158,21 @@ export class Cluster {
     this.file = file
   }
 
-  /** Imports the module. What it prints becomes notes, because standard output belongs to the protocol. */
-  async load() {
+  /**
+   * Imports the module. What it prints in a call becomes notes, because standard output belongs to the protocol.
+   * @param {(line: string) => void} print takes what it prints outside of a call, as while it loads
+   */
+  async load(print) {
     for (const method of /** @type {const} */ (['log', 'info', 'debug', 'warn', 'error']))
-      console[method] = (...parts) => this.#ctx.note(...parts)
+      console[method] = (...parts) =>
+        this.#isInCall ? this.#ctx.note(...parts) : print(parts.map(show).join(' '))
+    // A real timer would fire outside of the simulation, where nothing that it does has an effect.
+    for (const name of ['setTimeout', 'setInterval', 'setImmediate'])
+      Reflect.set(globalThis, name, () => {
+        throw new TypeError(
+          `${name} does not work in simulated time: use ctx.setTimer(delayMs, timer) and onTimer`,
+        )
+      })
     this.#Database = (await import(this.url)).default
     if (typeof this.#Database !== 'function')
       throw new TypeError('the code has to export its class: export default class Database { … }')
@@ -174,12 +186,14 @@ export class Cluster {
     this.#ctx.now = event.now
     this.#call.seed = event.seed
     this.#call.effects = []
+    this.#isInCall = true
     try {
       if (this.#dispatch(event) instanceof Promise)
         throw new TypeError('a method cannot be async: return, and go on when a message or a timer arrives')
     } catch (error) {
       this.#call.effects.push(JSON.stringify({ error: this.describe(error) }))
     }
+    this.#isInCall = false
     return `[${this.#call.effects.join(',')}]`
   }
 

@@ -30,7 +30,7 @@ const [file = 'database.js', stage] = process.argv.slice(2)
 const cluster = stage
   ? saved(file, stage)
   : new Cluster(pathToFileURL(realpathSync(file)).href, basename(file))
-await cluster.load()
+await cluster.load((line) => process.stderr.write(`${line}\n`))
 createInterface({ input: process.stdin }).on('line', (line) => {
   process.stdout.write(`${cluster.answer(line)}\n`)
 })

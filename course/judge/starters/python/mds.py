@@ -1,4 +1,4 @@
-"""Connects your nodes to the judge, by the protocol of stage-protocol.md. Needs Python 3.10."""
+"""Connects your nodes to the judge, by the protocol of stage-protocol.md. Needs Python 3.15."""
 
 import io
 import json
@@ -9,12 +9,12 @@ import time
 import traceback
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, Literal, TypeAlias, TypedDict
+from typing import Any, Literal, TypedDict
 
 #: A message, a timer or a record. It travels as JSON: tuples come back as lists, and the keys of a dict as strings.
-Json: TypeAlias = Any
+type Json = Any
 #: A counter for each node, with the node's number as a string.
-VersionVector: TypeAlias = dict[str, int]
+type VersionVector = dict[str, int]
 
 #: One call with more effects is taken for an endless loop.
 EFFECTS_MAX = 49_000
@@ -60,8 +60,8 @@ class Outcome(TypedDict):
     type: Literal["written", "failed"]
 
 
-Request: TypeAlias = Get | Put | CompareAndSet
-Response: TypeAlias = Found | Siblings | Outcome
+type Request = Get | Put | CompareAndSet
+type Response = Found | Siblings | Outcome
 
 
 class Context:

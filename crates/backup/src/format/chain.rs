@@ -176,6 +176,7 @@ impl Chain {
             newest.users == source.users
                 && newest.database_limits == source.bounds
                 && newest.volatile_limits == source.volatile_limits
+                && newest.size_caps == source.size_caps
                 && newest.outline.gaps == outline.gaps
                 && newest.outline.closed_prefixes == outline.closed_prefixes
                 && newest.outline.flushes == outline.flushes
@@ -201,6 +202,7 @@ impl Chain {
                 users: source.users,
                 database_limits: source.bounds,
                 volatile_limits: source.volatile_limits,
+                size_caps: source.size_caps,
                 events: watch.events.clone(),
                 holes,
                 has_changes: !writer.is_empty() || newest.is_some_and(|newest| newest.has_changes),

@@ -146,6 +146,8 @@ impl Create {
                 users: source.users,
                 database_limits: source.bounds,
                 volatile_limits: source.volatile_limits,
+                size_caps: source.size_caps,
+                defaults_to_database_0: source.defaults_to_database_0,
                 gaps: Vec::new(),
                 closed_prefixes: Vec::new(),
                 ancestry: survey.ancestry,

@@ -455,12 +455,12 @@ mod tests {
                 for number in 0..4 {
                     let value = [pair, number, 7];
                     let summary = Summary {
-                        collection: Some(Collection::Set).filter(|_| number == 1),
+                        collection: (number == 1).then_some(Collection::Set),
                         expires_at_ms: None,
                         length: value.len(),
                         hash: xxh3_64(&value),
                     };
-                    let value = Some((summary, &value[..])).filter(|_| number != 2);
+                    let value = (number != 2).then_some((summary, &value[..]));
                     writer.add(&[pair, number], value).unwrap();
                 }
                 match garbled.checked_sub(3 * u64::from(pair)) {

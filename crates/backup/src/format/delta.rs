@@ -43,6 +43,8 @@ pub struct Delta {
     pub(super) database_limits: BTreeMap<u8, u64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) volatile_limits: BTreeMap<u8, u64>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) size_caps: BTreeMap<u8, u64>,
     /// The latest since the base.
     pub(super) events: Vec<Event>,
     /// All since the base, in ascending order.

@@ -44,6 +44,12 @@ pub struct Manifest {
     /// Those of the databases that evict only keys with a TTL.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volatile_limits: BTreeMap<u8, u64>,
+    /// Those of the databases that refuse writes instead.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub size_caps: BTreeMap<u8, u64>,
+    /// Whether requests without a keyspace named the keys of database 0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub defaults_to_database_0: bool,
     /// What it lacks or may lack, in sentences. Empty if it is complete.
     pub gaps: Vec<String>,
     /// If any, the keyspaces in `gaps` lack only the keys that begin with one of these.
@@ -260,6 +266,7 @@ impl Manifest {
             (self.feature_level, self.gaps) = (last.feature_level, last.outline.gaps);
             (self.users, self.database_limits) = (last.users, last.database_limits);
             self.volatile_limits = last.volatile_limits;
+            self.size_caps = last.size_caps;
         }
         Manifest { deltas, ..self }
     }

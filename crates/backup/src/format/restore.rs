@@ -142,6 +142,10 @@ pub struct Settings {
     pub database_limits: BTreeMap<u8, u64>,
     /// Those of them that evict only keys with a TTL.
     pub volatile_databases: Vec<u8>,
+    /// Those of them that evict nothing.
+    pub capped_databases: Vec<u8>,
+    /// The default keyspace to set.
+    pub default_keyspace: Option<Keyspace>,
 }
 
 impl Settings {
@@ -161,6 +165,7 @@ impl Settings {
             .database_limits
             .iter()
             .chain(&manifest.volatile_limits)
+            .chain(&manifest.size_caps)
         {
             let volatile = manifest
                 .volatile_limits
@@ -168,10 +173,17 @@ impl Settings {
                 .then_some(*database);
             if !target.bounds.contains_key(database)
                 && !target.volatile_limits.contains_key(database)
+                && !target.size_caps.contains_key(database)
             {
                 settings.database_limits.insert(*database, *bytes);
                 settings.volatile_databases.extend(volatile);
+                if manifest.size_caps.contains_key(database) {
+                    settings.capped_databases.push(*database);
+                }
             }
+        }
+        if manifest.defaults_to_database_0 != target.defaults_to_database_0 {
+            settings.default_keyspace = Some(manifest.defaults_to_database_0.then_some(0));
         }
         settings
     }

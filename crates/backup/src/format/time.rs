@@ -4,7 +4,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime::BrokenDownTime;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{self, TimeZone};
-use jiff::{Span, SpanRelativeTo, Timestamp, Unit, Zoned};
+use jiff::{Span, SpanRelativeTo, Timestamp, Unit, ZonedDateTime};
 
 const DATE_FORMS: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%Y%m%d"];
 const TIME_FORMS: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%H%M%S", "%I:%M:%S %p", "%I:%M %p"];
@@ -27,7 +27,7 @@ pub fn utc(ms: u64) -> String {
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn parse(text: &str, now: &Zoned) -> Result<u64, String> {
+pub fn parse(text: &str, now: &ZonedDateTime) -> Result<u64, String> {
     let mut words = text.split(|letter: char| !letter.is_alphabetic());
     if text.contains("ago") && words.any(|word| word == "M") {
         return Err("`M` may mean minutes or months: write `min`, or `30d` for a month".to_owned());
@@ -52,7 +52,13 @@ pub fn parse(text: &str, now: &Zoned) -> Result<u64, String> {
 /// Whether [`parse`] reads a time otherwise in another zone.
 pub fn depends_on_zone(text: &str) -> bool {
     let noon = timestamp(1_800_014_400_000);
-    let in_zone = |hours| parse(text, &noon.to_zoned(tz::offset(hours).to_time_zone())).ok();
+    let in_zone = |hours| {
+        parse(
+            text,
+            &noon.to_zoned_datetime(tz::offset(hours).to_time_zone()),
+        )
+        .ok()
+    };
     in_zone(0) != in_zone(1)
 }
 
@@ -146,7 +152,7 @@ fn split_zone(text: &str) -> Option<(&str, TimeZone)> {
     Some((rest, zone.ok()?))
 }
 
-fn on_calendar(text: &str, now: &Zoned) -> Result<i64, String> {
+fn on_calendar(text: &str, now: &ZonedDateTime) -> Result<i64, String> {
     let local = date_and_time(text.trim(), now.date()).ok_or(EXAMPLES)?;
     let instant = now.time_zone().to_ambiguous_timestamp(local);
     if instant.is_ambiguous() {
@@ -184,7 +190,9 @@ mod tests {
 
     #[test]
     fn times_are_read_as_people_type_them() {
-        let now = "2026-12-28T15:00:00[+01:00]".parse::<Zoned>().unwrap();
+        let now = "2026-12-28T15:00:00[+01:00]"
+            .parse::<ZonedDateTime>()
+            .unwrap();
         for (texts, expected) in [
             ("now|0s ago", "28T14:00:00.000"),
             (
@@ -242,7 +250,7 @@ mod tests {
     #[test]
     fn a_time_that_daylight_saving_time_skips_or_repeats_needs_its_offset() {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let now = timestamp(1_800_000_000_000).to_zoned(zone);
+        let now = timestamp(1_800_000_000_000).to_zoned_datetime(zone);
         for text in ["2026-03-29 02:30", "2026-10-25 02:30"] {
             assert!(parse(text, &now).unwrap_err().starts_with("daylight"));
             assert!(parse(&format!("{text} +01:00"), &now).is_ok());

@@ -332,6 +332,8 @@ impl Cuts for Cutter<'_> {
             users: BTreeMap::new(),
             bounds: BTreeMap::new(),
             volatile_limits: BTreeMap::new(),
+            size_caps: BTreeMap::new(),
+            defaults_to_database_0: false,
             bytes_estimate: 0,
         })
     }

@@ -283,6 +283,7 @@ fn settings_of_the_target_stay() {
     manifest.users = users(&[("admin", "on #old"), ("app", "on"), ("default", "off")]);
     manifest.database_limits = [(1, 10), (2, 20), (3, 30)].into();
     manifest.volatile_limits = [(4, 40), (5, 50)].into();
+    manifest.size_caps = [(9, 90)].into();
     let mut target = cutter.source().unwrap();
     target.users = users(&[("admin", "on #new"), ("default", "on nopass ~* &* +@all")]);
     target.bounds = [(2, 5), (5, 5)].into();
@@ -290,8 +291,10 @@ fn settings_of_the_target_stay() {
     let expected = Settings {
         users: users(&[("app", "on"), ("default", "off")]),
         kept_users: vec!["admin".to_owned()],
-        database_limits: [(1, 10), (4, 40)].into(),
+        database_limits: [(1, 10), (4, 40), (9, 90)].into(),
         volatile_databases: vec![4],
+        capped_databases: vec![9],
+        default_keyspace: None,
     };
     assert_eq!(Settings::missing(&manifest, &target), expected);
     target.users = users(&[("default", "on #own ~* &* +@all")]);

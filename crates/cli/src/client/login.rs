@@ -178,7 +178,7 @@ pub(crate) fn tls_trusting(authorities: &PathBuf) -> Result<TlsConfig, Failure> 
 }
 
 fn builder() -> TlsConfigBuilder {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = mds_tls::provider();
     TlsConfig::builder().unversioned_rustls_crypto_provider(provider)
 }
 

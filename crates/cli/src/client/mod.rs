@@ -16,6 +16,7 @@ use std::io::Read;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use mds_http::LocalRoutes;
 use mds_http::bodies::ErrorBody;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -214,9 +215,21 @@ pub struct Client {
     addrs: Vec<String>,
     agent: ureq::Agent,
     login: Login,
+    /// If it is set, requests go there and not to an address.
+    local: Option<LocalRoutes>,
 }
 
 impl Client {
+    /// A client of the node in this process.
+    pub(crate) fn local(routes: LocalRoutes) -> Client {
+        Client {
+            addrs: vec!["this node".to_owned()],
+            agent: ureq::Agent::new_with_defaults(),
+            login: Login::default(),
+            local: Some(routes),
+        }
+    }
+
     /// A client of these addresses: `host:port`, or several with commas.
     ///
     /// # Errors
@@ -260,6 +273,7 @@ impl Client {
             addrs: list,
             agent: config.into(),
             login,
+            local: None,
         })
     }
 
@@ -305,6 +319,9 @@ impl Client {
     /// # Errors
     /// [`ClientError`], by whether something may have happened.
     pub fn call_at(&self, addr: &str, call: &Call<'_>) -> Result<Reply, ClientError> {
+        if let Some(routes) = &self.local {
+            return call_locally(routes, addr, call);
+        }
         let uri = format!("{}{addr}{}", self.login.scheme(), call.path);
         let mut builder = Request::builder().method(call.method.clone()).uri(uri);
         if let Some(authorization) = &self.login.authorization {
@@ -350,6 +367,22 @@ impl Client {
             .timeout_global(Some(timeout));
         self.agent.run(request.build())
     }
+}
+
+fn call_locally(routes: &LocalRoutes, name: &str, call: &Call<'_>) -> Result<Reply, ClientError> {
+    let body = call.body.as_deref().unwrap_or_default().to_vec();
+    let response = routes.call(&call.method, &call.path, body, call.timeout);
+    let response = response.map_err(|reason| ClientError::NoAnswer {
+        addr: name.to_owned(),
+        reason,
+    })?;
+    let (head, body) = response.into_parts();
+    Ok(Reply {
+        addr: name.to_owned(),
+        status: head.status,
+        headers: head.headers,
+        body: body.into(),
+    })
 }
 
 /// Where a listener of this machine is reached: one on all addresses also by the loopback one.

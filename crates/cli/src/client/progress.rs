@@ -262,6 +262,9 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
     let Some(copying) = blocker.copying.filter(|_| blocker.waits_for == "ready") else {
         return because(blocker).to_owned();
     };
+    if copying.is_paused {
+        return "paused near its disk reserve: free space there, or abort the change".to_owned();
+    }
     if copying.left > 0 {
         let progress = mds_health::CopyProgress {
             bytes: copying.bytes,

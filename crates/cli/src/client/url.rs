@@ -59,8 +59,13 @@ impl RedisUrl {
             let text = String::from_utf8(bytes).map_err(|_| wrong(part))?;
             Ok::<_, String>((!text.is_empty()).then_some(text))
         };
-        let rest = rest.split('?').next().unwrap_or_default();
-        let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
+        // As for redis-py, the parameter overrules the path.
+        let mut parameters = query.split('&');
+        let database = parameters
+            .find_map(|pair| pair.strip_prefix("db="))
+            .unwrap_or(path);
         let address = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
             Some((_, port)) if port.parse::<u16>().is_err() => return Err(wrong("port")),
             Some(_) => with_host(address),
@@ -205,6 +210,7 @@ mod tests {
                 "false |a,b/c@d:e db1:1 Some(3)",
             ),
             ("rediss://ann:%40+@db1:1/0?x=y", "true ann|@+ db1:1 Some(0)"),
+            ("redis://db1/1?x=y&db=2", "false | db1:6379 Some(2)"),
             ("db1:8101,redis://db2", "false | db2:6379 None"),
         ] {
             assert_eq!(parts(text).unwrap(), expected);

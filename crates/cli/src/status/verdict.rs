@@ -3,7 +3,8 @@
 //! **Invariant**: a restart is safe only if health says `yes` for at least one of the nodes in
 //! question, and for each of them that runs.
 
-use mds_health::{Health, Level, NodeHealth, RestartAnswer};
+use mds_health::{Health, Level, NodeHealth, Restart, RestartAnswer};
+use mds_http::bodies::ZONE_PREFIX;
 
 use crate::output::Failure;
 
@@ -16,24 +17,53 @@ pub(super) fn check(health: &Health) -> Result<(), Failure> {
     }
 }
 
+/// What can be restarted: the nodes, or the zones if the name is that of a zone.
+pub(super) fn units(health: &Health, name: Option<&str>) -> Vec<Unit> {
+    let is_zone = |name: &str| {
+        name.starts_with(ZONE_PREFIX) && health.nodes.iter().all(|node| node.name != name)
+    };
+    if !name.is_some_and(is_zone) || health.zones.is_empty() {
+        return health.nodes.iter().map(Unit::of_node).collect();
+    }
+    let zones = health.zones.iter().map(|zone| Unit {
+        names: vec![format!("{ZONE_PREFIX}{}", zone.name)],
+        label: format!("zone {}", zone.name),
+        restart: zone.restart.clone(),
+    });
+    zones.collect()
+}
+
+/// A node or a zone.
+pub(super) struct Unit {
+    /// What selects it.
+    names: Vec<String>,
+    label: String,
+    restart: Restart,
+}
+
+impl Unit {
+    fn of_node(node: &NodeHealth) -> Unit {
+        Unit {
+            names: vec![node.name.clone(), node.id.clone()],
+            label: node.label.clone(),
+            restart: node.restart.clone(),
+        }
+    }
+}
+
 /// Why `--wait` has to go on waiting for the node with this name or ID, or else for all nodes.
 ///
 /// # Errors
 /// If waiting cannot help.
-pub(super) fn obstacle(
-    nodes: &[NodeHealth],
-    name: Option<&str>,
-) -> Result<Option<String>, Failure> {
-    let is_meant =
-        |node: &&NodeHealth| name.is_none_or(|name| node.name == name || node.id == name);
+pub(super) fn obstacle(nodes: &[Unit], name: Option<&str>) -> Result<Option<String>, Failure> {
+    let is_meant = |unit: &&Unit| name.is_none_or(|name| unit.names.iter().any(|own| own == name));
     let mut meant = Vec::from_iter(nodes.iter().filter(is_meant));
     let subject = name.unwrap_or("every node");
     if meant.is_empty() {
         let why = format!("{subject} is unknown: `mydatastore status` lists the members");
         // A node that has just started may not know the members yet.
-        let is_settled = |node: &NodeHealth| {
-            node.restart.answer == RestartAnswer::Yes || node.restart.unavoidable
-        };
+        let is_settled =
+            |node: &Unit| node.restart.answer == RestartAnswer::Yes || node.restart.unavoidable;
         if nodes.iter().any(is_settled) {
             return Err(Failure::usage(why));
         }
@@ -45,7 +75,7 @@ pub(super) fn obstacle(
     }
     meant.retain(|node| node.restart.answer != RestartAnswer::Yes);
     // One node's `no` is final only when no other is still recovering.
-    let Some(NodeHealth { label, restart, .. }) =
+    let Some(Unit { label, restart, .. }) =
         meant.iter().min_by_key(|node| node.restart.unavoidable)
     else {
         return Ok(None);
@@ -65,7 +95,7 @@ mod tests {
     use super::*;
 
     /// The nodes db1, db2 and so on. `never` is an unavoidable `no`.
-    fn nodes(answers: &str) -> Vec<NodeHealth> {
+    fn nodes(answers: &str) -> Vec<Unit> {
         let node = |(answer, number): (&str, u32)| {
             let node = json!({
                 "id": number.to_string(), "name": format!("db{number}"), "label": "",
@@ -75,7 +105,7 @@ mod tests {
                     "unavoidable": answer == "never",
                 },
             });
-            serde_json::from_value(node).unwrap()
+            Unit::of_node(&serde_json::from_value(node).unwrap())
         };
         answers.split(' ').zip(1..).map(node).collect()
     }
@@ -112,6 +142,7 @@ mod tests {
                 nodes: Vec::new(),
                 partitions: Default::default(),
                 regions: Vec::new(),
+                zones: Vec::new(),
             };
             assert_eq!(
                 check(&health).map_or_else(|failure| failure.code(), |()| 0),

@@ -43,7 +43,7 @@ Examples:
 Moving from a Redis that keeps serving:
   mydatastore import redis://old:6379 --follow       leave it running; add --scan without PSYNC
   mydatastore import verify redis://old:6379
-  mydatastore import finish redis://old:6379 --fence then point the clients here
+  mydatastore import finish redis://old:6379         then point the clients here
   mydatastore import finish --force                  only if the source is lost";
 
 /// Arguments of `import`.
@@ -69,9 +69,12 @@ pub struct ImportArgs {
     /// Leave out what cannot be held, if it is of these kinds
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = skip_parser())]
     pub(super) skip: Vec<Skip>,
-    /// Delete all keys of the databases that are imported into
+    /// Delete all keys of the databases that are imported into; asks first if they have any
     #[arg(long)]
     pub(super) replace: bool,
+    /// Let --replace delete keys without a question, as in a script
+    #[arg(long, requires = "replace")]
+    pub(super) no_undo: bool,
     /// Replace the copy of an unfinished --follow, although its source may have lost data since
     #[arg(long, requires = "follow")]
     pub(super) start_over: bool,
@@ -190,25 +193,33 @@ impl ImportArgs {
         })
     }
 
-    /// A plan for all keyspaces that the rules allow.
-    pub(super) fn plan(&self, source: String, mut fingerprint: String, rules: &Rules) -> Plan {
-        if rules.prefixes != Prefixes::default() {
-            fingerprint += &format!(" {}", serde_json::json!(rules.prefixes));
-        }
+    /// See [`plan_of`].
+    pub(super) fn plan(&self, source: String, fingerprint: String, rules: &Rules) -> Plan {
         Plan {
-            source,
-            fingerprint,
-            mapping: rules.mapping,
-            keyspaces: rules
-                .mapping
-                .pairs()
-                .into_iter()
-                .map(|(_, it)| it)
-                .collect(),
             replaces: self.replace,
-            seed: mds_runtime::now().wall_us ^ u64::from(std::process::id()) << 40,
-            scope: None,
+            ..plan_of(source, fingerprint, rules)
         }
+    }
+}
+
+/// A plan for all keyspaces that the rules allow. It replaces no key.
+pub(super) fn plan_of(source: String, mut fingerprint: String, rules: &Rules) -> Plan {
+    if rules.prefixes != Prefixes::default() {
+        fingerprint += &format!(" {}", serde_json::json!(rules.prefixes));
+    }
+    Plan {
+        source,
+        fingerprint,
+        mapping: rules.mapping,
+        keyspaces: rules
+            .mapping
+            .pairs()
+            .into_iter()
+            .map(|(_, it)| it)
+            .collect(),
+        replaces: false,
+        seed: mds_runtime::now().wall_us ^ u64::from(std::process::id()) << 40,
+        scope: None,
     }
 }
 
@@ -225,7 +236,7 @@ Exit codes: 0 equal, 1 different, 3 some keys changed too fast to be compared.")
     Verify(VerifyArgs),
     /// End `import --follow`: wait for the source's last write, and open the databases
     #[command(after_help = "\
-Stop the source's writers first, or use --fence. Point the clients at this cluster when the \
+Without a fence, stop the source's writers first. Point the clients at this cluster when the \
 command has succeeded. If it fails or is interrupted, the import goes on and the source accepts \
 writes again.")]
     Finish(FinishArgs),
@@ -256,9 +267,13 @@ pub(super) struct FinishArgs {
     /// Do not ask the source: open the databases at the last transaction that was received
     #[arg(long, conflicts_with_all = ["fence", "verify"])]
     pub(super) force: bool,
-    /// Make the source refuse writes, with CONFIG SET min-replicas-to-write; it stays that way
+    /// Make the source refuse writes, with CONFIG SET min-replicas-to-write; it stays that way.
+    /// This is the default if all keys are imported and the source allows CONFIG
     #[arg(long)]
     pub(super) fence: bool,
+    /// Leave the source writable; its later writes are not copied
+    #[arg(long, conflicts_with = "fence")]
+    pub(super) no_fence: bool,
     /// Compare all keys before opening, not only a sample; writers wait for that
     #[arg(long)]
     pub(super) verify: bool,

@@ -9,14 +9,18 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
+use bytes::Bytes;
 use mds_disk::atomic_file;
+use mds_http::LocalRoutes;
 use mds_transfer::redis::{Synced, receive_snapshot, sync};
 use mds_transfer::{
-    Cluster, Error, Importer, Index, Mapping, Result, Rules, Session, Sink, Skip, Stage, file,
-    json_lines,
+    Cluster, Error, Importer, Index, Keyspace, Mapping, Plan, Result, Rules, Session, Sink, Skip,
+    Stage, Survey, file, has_prefix, json_lines,
 };
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::args::plan_of;
+use super::consent::begin_import;
 use super::follow::describe_source;
 use super::inputs::{self, Input, Shard};
 use super::node::{Node, now_ms};
@@ -273,19 +277,114 @@ fn run(
         },
         Some(node) => {
             summary::require_allowed(source, &survey, &rules.skip)?;
-            let mut plan = args.plan(source.to_owned(), fingerprint.clone(), &rules);
-            if rules.mapping == Mapping::All {
-                plan.keyspaces = survey.keyspaces.iter().copied().collect();
-            }
-            let session = Session::begin(node, &plan)?;
-            load(session, rules, files, &fingerprint)?;
-            let into = summary::keyspaces(plan.keyspaces);
+            let plan = args.plan(source.to_owned(), fingerprint.clone(), &rules);
+            let into = import_checked(
+                node,
+                plan,
+                rules,
+                files,
+                &survey,
+                &fingerprint,
+                args.no_undo,
+            )?;
             let (seconds, left_out) = (started.elapsed().as_secs_f64(), summary::left_out(&survey));
             format!("imported {content} into {into} in {seconds:.1} s{left_out}")
         }
     };
     output::json_or_line(args.node.json, &summary::document(source, &survey), text)?;
     Ok(ExitCode::from(u8::from(missing.is_some())))
+}
+
+/// Imports all of an RDB file or an AOF into the empty databases of the node in this process, or
+/// resumes that. It may leave out the kinds in `skip`. Returns what it has loaded, in words.
+///
+/// # Errors
+/// The file is damaged, or has something that cannot be held, or the node has failed.
+pub fn import_locally(routes: LocalRoutes, path: &Path, skip: Vec<Skip>) -> Result<String> {
+    let node = Node::local(routes);
+    let source = path.display().to_string();
+    let files = Files {
+        shards: inputs::at_path(&source, path)?,
+        knows_indexes: false,
+    };
+    let mut rules = Rules {
+        now_ms: now_ms(),
+        skip,
+        ..Rules::default()
+    };
+    rules.limit_to(&node.state()?);
+    let mut check = Importer::new(rules.clone(), None);
+    let fingerprint = files.read("checking", &mut check, &|| false)?;
+    summary::require_allowed(&source, &check.survey, &rules.skip)?;
+    if !check.survey.obstacles.is_empty() {
+        let list = summary::obstacles(&check.survey, |_| true);
+        output::note(format!("left out of {source}:{list}"));
+    }
+    let plan = plan_of(source, fingerprint.clone(), &rules);
+    let no_undo = false;
+    import_checked(
+        &node,
+        plan,
+        rules,
+        &files,
+        &check.survey,
+        &fingerprint,
+        no_undo,
+    )?;
+    Ok(summary::content(&check.survey))
+}
+
+/// Aborts the import of this file in the cluster of the node in this process, if there is one.
+///
+/// # Errors
+/// The cluster is unavailable.
+pub fn abort_locally(routes: LocalRoutes, file: &str) -> Result<()> {
+    let node = Node::local(routes);
+    let session = Session::current(&node)?.filter(|session| session.note().source == file);
+    session.map_or(Ok(()), Session::abort)
+}
+
+/// Whether the cluster of the node in this process has a key in these keyspaces, or is importing.
+///
+/// # Errors
+/// The cluster is unavailable.
+pub fn has_keys(
+    routes: LocalRoutes,
+    keyspaces: impl IntoIterator<Item = Keyspace>,
+) -> Result<bool> {
+    let node = Node::local(routes);
+    if node.state()?.load.is_some() {
+        return Ok(true);
+    }
+    let records = node.records()?;
+    for keyspace in keyspaces {
+        if has_prefix(&records, (keyspace, &Bytes::new()), now_ms())? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Imports files that have passed the first pass. Returns their keyspaces, in words.
+fn import_checked(
+    node: &Node,
+    mut plan: Plan,
+    rules: Rules,
+    files: &Files,
+    survey: &Survey,
+    fingerprint: &str,
+    no_undo: bool,
+) -> Result<String> {
+    if rules.mapping == Mapping::All {
+        plan.keyspaces = survey.keyspaces.iter().copied().collect();
+    }
+    load(
+        begin_import(node, &plan, no_undo)?,
+        rules,
+        files,
+        fingerprint,
+    )?;
+    Ok(summary::keyspaces(plan.keyspaces))
 }
 
 fn load(session: Session<'_>, rules: Rules, files: &Files, fingerprint: &str) -> Result<()> {

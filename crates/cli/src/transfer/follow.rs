@@ -21,6 +21,7 @@ use mds_transfer::{
 use serde_json::json;
 
 use super::ImportArgs;
+use super::consent::begin_import;
 use super::documents::DocumentReader;
 use super::files::unfinished;
 use super::follower::{End, Follower, Never, Source, TICK};
@@ -105,7 +106,7 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Fai
         format!("{COMMANDS_FORMAT} follow and reread {name}"),
         &rules,
     );
-    let mut session = match Session::begin(&node, &plan) {
+    let mut session = match begin_import(&node, &plan, args.no_undo) {
         Ok(session) => session,
         Err(error) => {
             // Files of an import that this command could not resume may still be needed.

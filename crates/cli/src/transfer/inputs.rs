@@ -96,7 +96,7 @@ pub(super) fn find(args: &ImportArgs) -> Result<Vec<Shard>, Failure> {
     Ok(shards)
 }
 
-fn at_path(name: &str, spool: &Path) -> Result<Vec<Shard>> {
+pub(super) fn at_path(name: &str, spool: &Path) -> Result<Vec<Shard>> {
     let path = Path::new(name);
     let shard = match fs::metadata(path).map(|it| it.file_type()) {
         _ if name == "-" && io::stdin().is_terminal() => Err(wrong(

@@ -8,6 +8,7 @@
 //! | `documents.rs` | reading changed JSON documents from it |
 //! | `rescan.rs` | following a running Redis that forbids `PSYNC` |
 //! | `steps.rs`, `force.rs` | `import status`, `verify`, `finish` and `abort`; `finish --force` |
+//! | `consent.rs` | asking before `--replace` deletes the last copy of keys |
 //! | `backup/` | `backup` |
 //! | `export.rs`, `snapshot.rs` | `export`, and the cut that it reads |
 //! | `handover.rs` | `handover` |
@@ -16,6 +17,7 @@
 
 mod args;
 pub mod backup;
+mod consent;
 mod documents;
 mod export;
 mod files;
@@ -41,6 +43,7 @@ use mds_transfer::Error;
 use self::args::Step;
 pub use self::args::{IMPORT_ABOUT, IMPORT_EXAMPLES, ImportArgs};
 pub use self::export::{EXPORT_ABOUT, EXPORT_EXAMPLES, ExportArgs, export};
+pub use self::files::{abort_locally, has_keys, import_locally};
 pub use self::handover::{HANDOVER_ABOUT, HANDOVER_EXAMPLES, HandoverArgs, handover};
 use self::redis::Server;
 use crate::output::Failure;

@@ -64,12 +64,24 @@ fn load_parameter(load: Option<u64>) -> String {
 
 impl Node {
     pub(super) fn connect(args: &NodeArgs) -> Result<Node, Failure> {
-        Ok(Node {
-            client: args.client()?,
+        Ok(Node::of(args.client()?))
+    }
+
+    pub(super) fn of(client: Client) -> Node {
+        Node {
+            client,
             has_answered: AtomicBool::new(false),
             rate: Rate::default(),
             is_interruptible: AtomicBool::new(false),
-        })
+        }
+    }
+
+    /// The node in this process, which may be too busy to answer the first request.
+    pub(super) fn local(routes: mds_http::LocalRoutes) -> Node {
+        Node {
+            has_answered: AtomicBool::new(true),
+            ..Node::of(Client::local(routes))
+        }
     }
 
     /// Makes one request fail after Ctrl-C. The later ones can then clean up.

@@ -15,6 +15,7 @@ use mds_transfer::rescan::Rescan;
 use mds_transfer::{COMMANDS_FORMAT, Cluster, Error, Link, Result, Rules, Session, Stage, Survey};
 
 use super::ImportArgs;
+use super::consent::begin_import;
 use super::follow::{
     describe_source, may_have_lost_data, record_options, report_end, say_following, stopped,
 };
@@ -62,7 +63,8 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Fai
     }
     describe_source(&mut masters)?;
     let fingerprint = format!("{COMMANDS_FORMAT} follow by scan {name}");
-    let mut session = Session::begin(&node, &args.plan(name.clone(), fingerprint, &rules))?;
+    let plan = args.plan(name.clone(), fingerprint, &rules);
+    let mut session = begin_import(&node, &plan, args.no_undo)?;
     let ended = match session.note().stage {
         Stage::Loaded => session.clone().finish(&[], &mut []),
         _ if !args.start_over && !are_running(&session.note().links, &mut masters)? => {

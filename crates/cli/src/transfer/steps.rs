@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use mds_transfer::verify::{Finding, Verifier};
-use mds_transfer::{Session, Stage, cutover, fence};
+use mds_transfer::{Mapping, Prefixes, Session, Stage, cutover, fence};
 use serde_json::json;
 
 use super::args::{AbortArgs, FinishArgs, VerifyArgs};
@@ -168,8 +168,12 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
     };
     let masters = Server::required(source, &args.redis)?.masters();
     let mut masters = masters.map_err(|error| error.followed_by(FORCE_ADVICE))?;
+    // A fence for a part of the keys would stop the applications that use the others.
+    let rules = session.note().rules();
+    let takes_all =
+        rules.prefixes == Prefixes::default() && !matches!(rules.mapping, Mapping::Only(..));
     let options = cutover::Options {
-        fences: args.fence,
+        fences: args.fence || !args.no_fence && takes_all && fence::is_possible(&mut masters),
         compares_all: args.verify,
         ignores_sentinels: args.ignore_sentinels,
     };

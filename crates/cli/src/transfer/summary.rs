@@ -31,6 +31,8 @@ pub(super) fn content(survey: &Survey) -> String {
         parts[0] += &format!(" ({} already expired)", survey.expired);
     }
     if survey.commands > 0 {
+        // An AOF may have only commands.
+        parts.retain(|_| survey.keys.values().any(|count| *count > 0));
         parts.push(counted(survey.commands, "command", "commands"));
     }
     if let count @ 1.. = survey.libraries().len() as u64 {

@@ -213,6 +213,11 @@ impl Control {
             }
             // The sender repeats it once its start is committed.
             Body::SupportsLevel { .. } => {}
+            Body::LeadersLog { applied, chain } => {
+                if local.consensus.leader() == Some(from) {
+                    local.log_check.heard(applied, chain);
+                }
+            }
             Body::RaftRequest { id, rpc } => local.consensus.on_request(from, addr, id, rpc),
             Body::Relay(relay) => self.on_relay(from, relay),
             Body::RaftReply { id, reply } => {

@@ -284,6 +284,7 @@ impl Control {
         self.ring_changes.forward(local);
         let plan = self.bootstrap.plan();
         self.levels.report(local);
+        local.tell_log();
         self.leader
             .lead(local, plan, &mut self.clocks, &self.levels);
         self.force_new_cluster.tick(local);

@@ -92,7 +92,7 @@ impl Pieces {
             CONTROL_MESSAGE_BYTES_MAX - ENVELOPE_BYTES
         };
         // The envelope's encoder reports a failure.
-        let bytes = postcard::to_extend(&message.body, Vec::new()).unwrap_or_default();
+        let bytes = postcard::to_vec(&message.body).unwrap_or_default();
         if bytes.len() <= whole_bytes_max {
             swap_id(&mut message.body, id);
             return;

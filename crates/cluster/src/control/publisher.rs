@@ -53,7 +53,8 @@ impl ViewPublisher {
 
     /// Replaces the view if anything in it changed.
     pub(super) fn refresh(&mut self, local: &mut LocalNode) {
-        let (raft, applied) = local.consensus.status();
+        let (mut raft, applied) = local.consensus.status();
+        raft.has_diverged = local.log_check.judge(&raft);
         let key = ViewKey {
             gossip: local.gossip.revision(),
             applied,
@@ -79,7 +80,11 @@ impl ViewPublisher {
             view.former_clusters = state.past.clusters.clone();
             view.has_lost_members = !state.removed.is_empty() || !state.past.is_empty();
             view.lossy_changes = state.lossy_changes;
+            view.default_keyspace = state.default_keyspace;
+            view.declarations = kept(&self.view.declarations, Cow::Borrowed(&state.declarations));
+            view.redis_replicas.clone_from(&state.redis_replicas);
             view.volatile_databases = state.volatile_databases.clone();
+            view.size_caps = state.size_caps.clone();
             view.settings = state.settings.clone();
             view.load = state.load.clone();
             view.load_prefixes.clone_from(&state.load_prefixes);

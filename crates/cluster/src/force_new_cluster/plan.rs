@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use mds_disk::Disk;
 use mds_disk::datadir::{DataDir, RAFT_DIR};
+use mds_raft::binary;
 use mds_raft::state::{ClusterState, encoded};
 use mds_raft::{
     LogId, LogStore, Machine, OpenMode, SnapshotMeta, StoredMembership, TypeConfig, Vote,
@@ -109,7 +110,7 @@ impl Plan {
 
     /// Step 1.
     pub(crate) fn write(&self, disk: &dyn Disk) -> io::Result<()> {
-        let bytes = postcard::to_extend(self, vec![PLAN_FORMAT_1]).map_err(invalid)?;
+        let bytes = binary::with_prefix(&[PLAN_FORMAT_1], self).map_err(invalid)?;
         whole_file::write(disk, RAFT_DIR, PLAN_FILE, &bytes)
     }
 

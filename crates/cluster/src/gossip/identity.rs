@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Identity, Incarnation, Member, Message, State};
+use mds_raft::binary;
 use mds_types::{ClusterId, IncarnationId, MemberInfo, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -176,7 +177,9 @@ pub(crate) enum CodecError {
     #[error("the datagram is full")]
     Full,
     #[error("not a gossip message: {0}")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] binary::DecodeError),
+    #[error("cannot encode a gossip message: {0}")]
+    Unencodable(#[from] binary::EncodeError),
     #[error("a node description exceeds {INFO_BYTES_MAX} bytes")]
     TooLong,
 }
@@ -186,8 +189,8 @@ pub(crate) enum CodecError {
 pub(crate) struct IdCodec;
 
 impl IdCodec {
-    pub(crate) fn encode_id(id: &Id) -> Result<Vec<u8>, postcard::Error> {
-        postcard::to_stdvec(&FullId::from(id))
+    pub(crate) fn encode_id(id: &Id) -> Result<Vec<u8>, binary::EncodeError> {
+        postcard::to_vec(&FullId::from(id))
     }
 
     pub(crate) fn decode_id(bytes: &[u8]) -> Result<Id, CodecError> {
@@ -218,7 +221,7 @@ pub(crate) fn info_bytes(info: &MemberInfo) -> usize {
 }
 
 fn put<T: Serialize>(value: &T, mut buf: impl BufMut) -> Result<(), CodecError> {
-    let bytes = postcard::to_stdvec(value)?;
+    let bytes = postcard::to_vec(value)?;
     if bytes.len() > buf.remaining_mut() {
         return Err(CodecError::Full);
     }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use mds_raft::binary;
 use mds_types::{ClusterId, NodeId, planted};
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +51,8 @@ pub enum Objection {
     Forbidden,
     /// Its backup location has data, so a cluster has existed before.
     HasBackup,
+    /// It has found the files of a Redis, whose clients would get an empty database.
+    HasRedisFiles,
 }
 
 /// What another node is to this one.
@@ -109,7 +112,7 @@ impl Introduction {
             .len()
             .saturating_sub(FORMER_CLUSTERS_MAX);
         sent.former_clusters.drain(..excess);
-        postcard::to_extend(&sent, MAGIC.to_vec()).unwrap_or_default()
+        binary::with_prefix(MAGIC, &sent).unwrap_or_default()
     }
 
     /// None if the frame is something else, such as the refusal of an older version.

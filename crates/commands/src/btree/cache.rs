@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Entry;
 use super::index::Index;
-use super::pages::{PageName, Sizes};
+use super::pages::PageName;
 use crate::headroom::FreeMemory;
 
 /// The approximate overhead of a cached page.
@@ -70,9 +70,8 @@ impl Weighter<PageName, Arc<Page>> for ByMemory {
 impl PageCache {
     /// A cache of this capacity.
     pub fn new(bytes_max: usize) -> PageCache {
-        let pages = bytes_max / Sizes::default().page_bytes_max;
         let (hasher, lifecycle) = Default::default();
-        let cache = Cache::with(pages, bytes_max as u64, ByMemory, hasher, lifecycle);
+        let cache = Cache::with(bytes_max as u64, ByMemory, hasher, lifecycle);
         PageCache {
             pages: Arc::new(Mutex::new(cache)),
             free: None,

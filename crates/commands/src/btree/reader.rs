@@ -183,6 +183,12 @@ impl PageReader {
         self.0.borrow().headroom.is_exhausted
     }
 
+    pub(crate) fn count_script_write(&self, old_bytes: usize, new_bytes: usize) {
+        let headroom = &mut self.0.borrow_mut().headroom;
+        let bytes = headroom.script_result_bytes.get_or_insert(0);
+        *bytes = bytes.saturating_sub(old_bytes) + new_bytes;
+    }
+
     /// Counts other work as so many lent pages. False once commands have to stop.
     pub(crate) fn count_as_lent(&self, count: usize, page_bytes: usize) -> bool {
         let pages = &mut *self.0.borrow_mut();

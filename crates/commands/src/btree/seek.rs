@@ -192,32 +192,20 @@ impl<E: Entry> Link<E> {
         if let Some(page) = self.known_leaf() {
             return in_indexed_page(pages, page, sort_key, DEPTH_MAX);
         }
-        let remember = |page: &Arc<Page>| self.remember_if_leaf(page);
-        in_page(
-            pages,
-            (self.page?, self.hash),
-            sort_key,
-            DEPTH_MAX,
-            remember,
-        )
+        let child = (self.page?, self.hash);
+        if overflow::is_head(child.0) {
+            return pages.seek_in_overflow(child, sort_key);
+        }
+        let page = read_indexed::<E>(pages, child)?;
+        self.remember_if_leaf(&page);
+        in_indexed_page(pages, &page, sort_key, DEPTH_MAX)
     }
 }
 
-/// None if a page is missing or damaged.
-fn in_page<E: Entry>(
-    pages: &Pages,
-    (number, hash): (u64, u64),
-    sort_key: &[u8],
-    depth: usize,
-    on_read: impl FnOnce(&Arc<Page>),
-) -> Option<Spot<E>> {
-    if overflow::is_head(number) {
-        return pages.seek_in_overflow((number, hash), sort_key);
-    }
+/// None if the page is missing or damaged.
+fn read_indexed<E: Entry>(pages: &Pages, (number, hash): (u64, u64)) -> Option<Arc<Page>> {
     let name = pages.location.as_ref()?.name_of(number);
-    let page = pages.reader.read_indexed::<E>(name, hash)?;
-    on_read(&page);
-    in_indexed_page(pages, &page, sort_key, depth)
+    pages.reader.read_indexed::<E>(name, hash)
 }
 
 fn in_indexed_page<E: Entry>(
@@ -232,13 +220,13 @@ fn in_indexed_page<E: Entry>(
         Content::Leaf(leaf) => Some(Spot::in_leaf(leaf, &page.bytes, sort_key)),
         Content::Inner(inner) => {
             let (child, steps) = inner.find(&page.bytes, sort_key)?;
-            let mut spot = in_page(
-                pages,
-                (child.page, child.hash),
-                sort_key,
-                depth.checked_sub(1)?,
-                |_| {},
-            )?;
+            let depth = depth.checked_sub(1)?;
+            let link = (child.page, child.hash);
+            let mut spot = if overflow::is_head(child.page) {
+                pages.seek_in_overflow(link, sort_key)?
+            } else {
+                in_indexed_page(pages, &*read_indexed::<E>(pages, link)?, sort_key, depth)?
+            };
             spot.follow(steps, |start| &page.bytes[start..], sort_key);
             Some(spot.behind(child.before))
         }

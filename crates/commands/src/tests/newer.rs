@@ -294,3 +294,25 @@ fn a_stream_of_redis_8_keeps_its_producers_and_released_entries() {
         XPENDING s g IDLE 99999999999999 - + 9 -> [["9999999999999-1" "" -1 1]]"#,
     );
 }
+
+#[test]
+fn approximate_trimming_keeps_at_most_a_few_kibibytes_more() {
+    for (entry_bytes, trim, longest) in [
+        (1, "MAXLEN ~ 5", 80..=104),
+        (1_000, "MAXLEN ~ 5", 6..=9),
+        (2_000, "MAXLEN ~ 10 LIMIT 50", 10..=12),
+        (100_000, "MAXLEN ~ 5", 5..=5),
+    ] {
+        let mut bench = Bench::default();
+        let add = split(&format!("XADD x {trim} * f {}", "v".repeat(entry_bytes)));
+        let lengths = (0..120).map(|_| {
+            bench.run(&add);
+            show(&bench.run(&split("XLEN x"))).parse::<usize>().unwrap()
+        });
+        let length = lengths.max().unwrap();
+        assert!(
+            longest.contains(&length),
+            "{entry_bytes} bytes, {trim}: {length}"
+        );
+    }
+}

@@ -238,7 +238,7 @@ fn mget(call: &mut Call<'_>) -> Outcome {
 }
 
 fn set_all(call: &mut Call<'_>) {
-    for pair in call.rest(1).chunks_exact(2) {
+    for pair in call.rest(1).as_chunks::<2>().0 {
         let value = Value::lasting(Data::String(pair[1].clone()));
         call.db.replace(&pair[0], Some(value));
         call.notify(&pair[0], Change::String, "set");

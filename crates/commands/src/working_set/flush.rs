@@ -78,7 +78,11 @@ impl WorkingSet {
         for index in 0..self.cells.len() {
             let entry = self.cells.get_index(index);
             if entry.is_some_and(|(key, _)| !is_page(key) || is_index_key(key)) {
-                *self.cell_at(index) = Cell::default();
+                let cell = self.cell_at(index);
+                *cell = Cell {
+                    saved_in: cell.saved_in,
+                    ..Cell::default()
+                };
             }
         }
         self.work_bytes += WORK_BYTES_PER_CELL * self.cells.len();

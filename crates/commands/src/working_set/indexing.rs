@@ -22,7 +22,8 @@ impl Cell {
 }
 
 impl WorkingSet {
-    pub(crate) fn source(&self) -> Option<&dyn Source> {
+    /// Where its keys come from, if it finds them itself.
+    pub fn source(&self) -> Option<&dyn Source> {
         self.source.as_deref()
     }
 
@@ -35,7 +36,11 @@ impl WorkingSet {
         self.search.needs_sequencer
     }
 
-    pub(crate) fn require_sequencer(&mut self) -> Result<(), Refusal> {
+    /// Notes that a command can run only at a sequencer, unless this is one.
+    ///
+    /// # Errors
+    /// It is none.
+    pub fn require_sequencer(&mut self) -> Result<(), Refusal> {
         if self.source.is_some() {
             return Ok(());
         }

@@ -4,15 +4,17 @@
 //! It cannot reach the requests of clients, the hints or the clock.
 
 use mds_cluster::ClusterView;
+use mds_storage::space::DiskSpace;
 use mds_storage::store::{Dead, Prepare, Purpose};
-use mds_types::{Epoch, HlcClock, NodeId, PartitionId, Record, planted};
+use mds_types::{Epoch, HlcClock, NodeId, PartitionId, Record, Ring, RingStage, RingUse, planted};
 
-use super::AntiEntropy;
+use super::{AntiEntropy, copy_target, is_moving};
 use crate::api::Now;
 use crate::config::CoreConfig;
 use crate::coordinator::Pending;
 use crate::net::links::{LinkId, Links};
 use crate::replica::outbox::Outbox;
+use crate::replica::space::Disks;
 use crate::rings::RingMap;
 use crate::store_io::{LedgerOrder, ReadQuery, ReplyTo, Ticket};
 use crate::sync_io::SyncQuery;
@@ -34,6 +36,7 @@ pub(crate) struct Context<'a> {
     pub(super) is_replica: bool,
     /// Whether its disk has room for values from other replicas.
     pub(super) takes_values: bool,
+    disks: &'a Disks,
     /// Requests that it has served so far.
     pub(super) served: u64,
     clock: &'a HlcClock,
@@ -51,6 +54,33 @@ impl Context<'_> {
     pub(super) fn is_distant(&self, node: NodeId) -> bool {
         !self.rings.config().regions.is_empty()
             && !self.links.round_trips().distance(node).is_zero()
+    }
+
+    /// Whether the ring change does not wait for a replica to catch up in a partition, because its
+    /// disk is full. Other quorums might not find what it lacks, so they have to stay the same.
+    pub(super) fn is_source_only(&self, partition: PartitionId, node: NodeId) -> bool {
+        let rings = self.rings.rings();
+        let keeps_quorums = |next: &Ring| next.config == rings.current.config;
+        self.disks.is_scarce(node)
+            && rings.stage == RingStage::Stream
+            && rings.next.as_ref().is_some_and(keeps_quorums)
+            && self.rings.holds_in(RingUse::CURRENT, partition, node)
+    }
+
+    /// Whether comparing a partition with a member waits for the end of the ring change. With a
+    /// full replica, the same differences are found in every round, and would leave no room for
+    /// those that the change needs.
+    pub(super) fn is_deferred(&self, partition: PartitionId, member: NodeId) -> bool {
+        self.is_source_only(partition, self.view.me)
+            || (self.is_source_only(partition, member) && !is_moving(self.rings, partition))
+    }
+
+    /// Whether this node's disk has room for the partitions that it gains.
+    pub(super) fn has_room_for_gains(&self) -> bool {
+        let target = copy_target(self.rings.rings(), self.view.me);
+        let has_room =
+            |disk: DiskSpace| disk.free_bytes >= target.free_bytes_min(disk.reserve_bytes);
+        self.disks.own.is_none_or(has_room)
     }
 
     /// The round trip to a node, or zero if it is near.
@@ -179,6 +209,7 @@ impl Core {
             is_at_work: self.is_member_serving() && !self.is_draining,
             is_replica: self.is_replica_serving(),
             takes_values: !self.disks.is_scarce(self.view.me),
+            disks: &self.disks,
             served: self.served(),
             stamping_us: self.time.stamping_us(now),
             view: &self.view,

@@ -23,6 +23,7 @@
 //! 4. A cluster in which nothing was written costs a few messages an epoch, and nothing between.
 
 mod context;
+mod exchange;
 mod full_repair;
 mod pacing;
 mod refill;
@@ -39,10 +40,10 @@ mod tasks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mds_protocol::verification::Progress;
+use mds_storage::space::CopyTarget;
 use mds_storage::store::{Ledger, PartitionState, Purpose};
-use mds_types::{Epoch, NodeId, PartitionId, Record, RingUse, TopologyVersion};
+use mds_types::{Epoch, NodeId, PartitionId, Record, RingUse, Rings, TopologyVersion};
 
 use crate::rings::RingMap;
 use crate::slab::{Deadlines, Slab};
@@ -217,6 +218,9 @@ impl AntiEntropy {
         let version = rings.version();
         let is_new = self.grouped != Some(version);
         let excluded = &rings.rings().excluded;
+        // No stage ends without the acknowledgement of a member, unless that is excluded.
+        let has_missed_stage = ledger.acked.0 > 0 && ledger.acked < rings.rings().accepted_from;
+        self.tasks.was_excluded |= has_missed_stage || excluded.contains(&me);
         for partition in (0..rings.partition_count()).map(PartitionId) {
             let is_here = matches!(
                 ledger.partition(partition).state,
@@ -270,12 +274,20 @@ impl AntiEntropy {
     /// Partitions whose sets were verified without what is here, or with what is not: they are
     /// copied anew.
     fn on_wrong(&mut self, cx: &mut Context<'_>, partitions: &[PartitionId]) {
-        for partition in partitions {
-            tracing::error!(
-                %partition,
-                "this replica's data differs from the data verified on all replicas: removing the \
-                 partition and copying it again"
+        if self.tasks.was_excluded {
+            tracing::warn!(
+                ?partitions,
+                "this node was excluded from a ring change, and the others have verified their \
+                 data without it: copying these partitions again"
             );
+        } else {
+            for partition in partitions {
+                tracing::error!(
+                    %partition,
+                    "this replica's data differs from the data verified on all replicas: removing \
+                     the partition and copying it again"
+                );
+            }
         }
         self.stats.rebuilt += partitions.len() as u64;
         cx.order(LedgerOrder::Wipe(partitions.to_vec()));
@@ -296,11 +308,8 @@ impl AntiEntropy {
     pub(crate) fn settle(&mut self, cx: &mut Context<'_>) {
         while let Some((id, status)) = self.merged.pop_front() {
             match self.ops.get(id) {
-                Some(SyncOp::Repair(_)) => self.on_repair_merged(cx, id, status),
                 Some(SyncOp::Stream(_)) => self.on_stream_merged(cx, id, status),
-                Some(SyncOp::Scrub(_)) => self.on_scrub_merged(cx, id, status),
-                Some(SyncOp::Page(_)) => self.on_page_record(cx, id, status),
-                Some(SyncOp::Compare(_)) | None => {}
+                _ => self.on_fetched_merged(cx, id, status),
             }
         }
     }
@@ -353,14 +362,8 @@ impl AntiEntropy {
     /// A member cannot be asked any more: what waits for it moves on at once.
     pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
         for id in self.ops.ids() {
-            match self.ops.get(id) {
-                Some(op) if !op.waits_for(peer) => {}
-                Some(SyncOp::Compare(_)) => self.on_compare_failed(cx, id),
-                Some(SyncOp::Repair(_)) => self.on_repair_failed(cx, id),
-                Some(SyncOp::Stream(_)) => self.on_stream_failed(cx, id),
-                Some(SyncOp::Scrub(_)) => self.on_scrub_failed(cx, id),
-                Some(SyncOp::Page(_)) => self.on_page_failed(cx, id),
-                None => {}
+            if self.ops.get(id).is_some_and(|op| op.waits_for(peer)) {
+                self.fail(cx, id);
             }
         }
     }
@@ -376,14 +379,7 @@ impl AntiEntropy {
     /// Time has passed: deadlines, and rests that are over.
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
         while let Some(id) = self.deadlines.pop_due(cx.now.mono_ns) {
-            match self.ops.get(id) {
-                Some(SyncOp::Compare(_)) => self.on_compare_failed(cx, id),
-                Some(SyncOp::Repair(_)) => self.on_repair_deadline(cx, id),
-                Some(SyncOp::Stream(_)) => self.on_stream_failed(cx, id),
-                Some(SyncOp::Scrub(_)) => self.on_scrub_deadline(cx, id),
-                Some(SyncOp::Page(_)) => self.on_page_deadline(cx, id),
-                None => {}
-            }
+            self.on_deadline(cx, id);
         }
         if self.pacing.take_due(cx.now) && cx.is_at_work {
             self.bring_on(cx);
@@ -490,12 +486,6 @@ impl AntiEntropy {
     }
 }
 
-/// Records as they came over the wire; none if one of them makes no sense.
-fn decode_all(encoded: &[Bytes]) -> Option<Vec<Record>> {
-    let records = encoded.iter().cloned();
-    records.map(|bytes| Record::decode(bytes).ok()).collect()
-}
-
 /// Whether the replicas of a partition are others in the next ring.
 pub fn is_moving(rings: &RingMap, partition: PartitionId) -> bool {
     let sorted = |nodes: &[NodeId]| {
@@ -506,6 +496,15 @@ pub fn is_moving(rings: &RingMap, partition: PartitionId) -> bool {
     rings.next().is_some_and(|next| {
         sorted(next.replicas(partition)) != sorted(rings.current().replicas(partition))
     })
+}
+
+/// What a node is to the ring change in progress, as it copies the partitions that it gains.
+pub fn copy_target(rings: &Rings, node: NodeId) -> CopyTarget {
+    if !rings.excluded.is_empty() && rings.current.topology.member(node).is_none() {
+        CopyTarget::Replacement
+    } else {
+        CopyTarget::Other
+    }
 }
 
 /// From where on a partition is compared: a stream brings what its source had settled.

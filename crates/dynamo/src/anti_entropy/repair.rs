@@ -28,15 +28,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_protocol::merkle::{Tree, Walk};
 use mds_storage::IndexRow;
-use mds_storage::store::Purpose;
-use mds_types::{Digest, Epoch, Hlc, Kind, NodeId, PartitionId, Record, Version};
+use mds_types::{Epoch, Kind, NodeId, PartitionId, TopologyVersion};
 
-use super::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp, decode_all};
+use super::exchange::{Exchange, FETCH_KEYS_MAX, FetchFailure, Fetched, Merged, row_of};
+use super::{AntiEntropy, Context, SyncOp, is_moving};
 use crate::store_io::LedgerOrder;
 use crate::sync_io::{SyncAnswer, SyncQuery};
-use crate::wire::{
-    Fetch, FetchReply, Hashes, HashesReply, Message, Row, Rows, RowsReply, Status, hash_of,
-};
+use crate::wire::{Fetch, Hashes, HashesReply, Message, Rows, RowsReply, Status, hash_of};
 
 /// Repairs under way at a time; further differences wait.
 pub(super) const REPAIRS_MAX: usize = 4;
@@ -47,9 +45,6 @@ const DISTANT_REPAIRS_MAX: usize = 32;
 
 /// Differences that wait, at most; others are found again by a later round.
 const DIFFERING_MAX: usize = 4_096;
-
-/// Keys fetched at a time, at most: requests wait while they are merged.
-pub(super) const FETCH_KEYS_MAX: usize = 256;
 
 /// Records that one repair passes over because they cannot be read or stored, at most: beyond that
 /// more is wrong than single records.
@@ -85,12 +80,13 @@ pub(super) struct RepairOp {
     has_read_many_own_rows: bool,
     began_ns: u64,
     records_merged: usize,
-    merges_left: usize,
-    merging_since_ns: u64,
     has_failed: bool,
     passed_over: usize,
-    /// What it waits for now has to come before this.
-    until_ns: u64,
+    /// The version of the rings when it began.
+    ring: TopologyVersion,
+    /// Whether the other had any row that was missing here.
+    has_found_missing: bool,
+    pub(super) exchange: Exchange,
 }
 
 enum Step {
@@ -103,8 +99,8 @@ enum Step {
         /// The page has keys of the first bucket, and is not the last.
         is_sample: bool,
     },
+    /// They are fetched and merged.
     Records,
-    Merging,
     Resting,
 }
 
@@ -136,6 +132,10 @@ impl AntiEntropy {
                 }
         {
             self.differing.pop_front();
+            if cx.is_deferred(partition, member) {
+                self.queued.remove(&(partition, epoch));
+                continue;
+            }
             self.repairs += 1;
             let op = RepairOp {
                 member,
@@ -152,14 +152,14 @@ impl AntiEntropy {
                 has_read_many_own_rows: false,
                 began_ns: cx.now.mono_ns,
                 records_merged: 0,
-                merges_left: 0,
-                merging_since_ns: 0,
                 has_failed: false,
                 passed_over: 0,
-                until_ns: 0,
+                ring: cx.rings.version(),
+                has_found_missing: false,
+                exchange: Exchange::default(),
             };
             let id = self.ops.insert(SyncOp::Repair(Box::new(op)));
-            self.set_repair_deadline(cx, id);
+            self.begin_step(cx, id);
             cx.ask(id, SyncQuery::Tree(partition, epoch));
         }
     }
@@ -173,6 +173,15 @@ impl AntiEntropy {
         let key = (op.partition, op.epoch);
         self.queued.remove(&key);
         self.filling.remove(&id);
+        let has_all_of_other = op.is_over() && !op.has_failed && !op.has_found_missing;
+        if has_all_of_other
+            && cx.is_source_only(op.partition, op.member)
+            && is_moving(cx.rings, op.partition)
+            && let Some(progress) = self.progress.get_mut(&op.partition)
+        {
+            progress.includes(op.ring, op.member, op.epoch);
+            return self.begin_repairs(cx);
+        }
         if (op.is_large || op.has_read_many_own_rows)
             && op.records_merged == 0
             && let Some(member) = self.members.get_mut(&op.member)
@@ -188,26 +197,6 @@ impl AntiEntropy {
         self.begin_repairs(cx);
     }
 
-    /// What it waits for next has to come in time.
-    fn set_repair_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
-        let until_ns = cx.now.mono_ns + STEP_TIMEOUT_NS;
-        if let Some(op) = self.repair(id) {
-            op.until_ns = until_ns;
-            self.deadlines.insert(until_ns, id);
-        }
-    }
-
-    /// A deadline of a repair has come: of what it waits for, or of something that has come
-    /// meanwhile.
-    pub(super) fn on_repair_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
-        if self
-            .repair(id)
-            .is_some_and(|op| op.until_ns <= cx.now.mono_ns)
-        {
-            self.on_repair_failed(cx, id);
-        }
-    }
-
     pub(super) fn on_repair_failed(&mut self, cx: &mut Context<'_>, id: u64) {
         if let Some(SyncOp::Repair(op)) = self.ops.get_mut(id) {
             op.has_failed = true;
@@ -219,18 +208,6 @@ impl AntiEntropy {
         match self.ops.get_mut(id) {
             Some(SyncOp::Repair(op)) => Some(op),
             _ => None,
-        }
-    }
-
-    /// Sends the repair's next question; without a way to its member it is over.
-    fn ask_member(&mut self, cx: &mut Context<'_>, id: u64, message: &Message) {
-        let Some(member) = self.repair(id).map(|op| op.member) else {
-            return;
-        };
-        if self.send(cx, member, message) {
-            self.set_repair_deadline(cx, id);
-        } else {
-            self.on_repair_failed(cx, id);
         }
     }
 
@@ -256,11 +233,12 @@ impl AntiEntropy {
                 }),
             ) => {
                 op.has_read_many_own_rows |= has_read_many;
+                op.has_found_missing |= !missing.is_empty();
                 let by_key = missing.into_iter().map(|row| (row.key.clone(), row));
                 op.missing.extend(by_key);
                 if !unchecked.is_empty() {
                     cx.ask(id, SyncQuery::MissingRows(op.epoch, unchecked));
-                    return self.set_repair_deadline(cx, id);
+                    return self.begin_step(cx, id);
                 }
                 op.wants_neighbours = is_sample && 2 * op.missing.len() >= page_rows;
                 if !cx.takes_values {
@@ -286,6 +264,7 @@ impl AntiEntropy {
         let Step::Walking(walk) = &op.step else {
             return;
         };
+        let member = op.member;
         match walk.ask() {
             Some((level, nodes)) => {
                 let message = Message::Hashes(Hashes {
@@ -295,7 +274,7 @@ impl AntiEntropy {
                     level,
                     nodes: nodes.to_vec(),
                 });
-                self.ask_member(cx, id, &message);
+                self.ask_member(cx, id, member, &message);
             }
             None => {
                 op.buckets = walk.differing().to_vec();
@@ -327,6 +306,7 @@ impl AntiEntropy {
     /// Fetching is what costs: a question, and a sync when they are merged.
     fn go_on(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.repair(id) else { return };
+        let member = op.member;
         // The next page is compared after all neighbours have come, or they would come twice.
         op.wants_neighbours &= cx.takes_values && !op.missing.is_empty();
         let has_room = op.missing.len() < FETCH_KEYS_MAX && !op.wants_neighbours;
@@ -337,12 +317,12 @@ impl AntiEntropy {
             op.step = Step::Records;
             let keys = op.missing.keys().take(FETCH_KEYS_MAX).cloned().collect();
             let neighbours_of = op.wants_neighbours.then_some(op.epoch.0);
-            let message = Message::Fetch(Fetch {
+            let fetch = Fetch {
                 id,
                 keys,
                 neighbours_of,
-            });
-            return self.ask_member(cx, id, &message);
+            };
+            return self.fetch(cx, member, fetch);
         }
         op.step = Step::TheirRows;
         let message = Message::Rows(Rows {
@@ -352,7 +332,7 @@ impl AntiEntropy {
             buckets: op.buckets.iter().map(|bucket| u32::from(*bucket)).collect(),
             after: op.after.clone(),
         });
-        self.ask_member(cx, id, &message);
+        self.ask_member(cx, id, member, &message);
     }
 
     pub(super) fn on_rows_reply(&mut self, cx: &mut Context<'_>, id: u64, reply: RowsReply) {
@@ -380,16 +360,18 @@ impl AntiEntropy {
         op.go_behind(rows.last().filter(|_| reply.more));
         let query = SyncQuery::MissingRows(op.epoch, rows);
         self.stats.rows += count as u64;
-        self.set_repair_deadline(cx, id);
+        self.begin_step(cx, id);
         cx.ask(id, query);
     }
 
-    pub(super) fn on_fetch_reply(&mut self, cx: &mut Context<'_>, id: u64, reply: &FetchReply) {
+    pub(super) fn on_repair_fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: u64,
+        fetched: Result<Fetched, FetchFailure>,
+    ) {
         let Some(op) = self.repair(id) else { return };
-        if !matches!(op.step, Step::Records) {
-            return;
-        }
-        if reply.status == Status::StorageFailed as i32 && op.passed_over < PASSED_OVER_MAX {
+        if matches!(fetched, Err(FetchFailure::Unreadable)) && op.passed_over < PASSED_OVER_MAX {
             // An answer ends before a record that cannot be read, and fails if that is its first.
             // The row does not need it if something newer is here. Otherwise a key that rounds keep
             // under write intents would hold up its epoch for as long as they follow each other.
@@ -399,13 +381,9 @@ impl AntiEntropy {
             op.passed_over += 1;
             return self.go_on(cx, id);
         }
-        let records = decode_all(&reply.records);
-        let taken = reply.taken as usize;
-        let records = match records {
-            Some(records) if reply.status == Status::Ok as i32 && taken > 0 => records,
-            _ => return self.on_repair_failed(cx, id),
+        let Ok(Fetched { keys, records, .. }) = fetched else {
+            return self.on_repair_failed(cx, id);
         };
-        let looked_at: Vec<Bytes> = op.missing.keys().take(taken).cloned().collect();
         let mut merges = Vec::new();
         for record in records {
             if let Some(row) = op.missing.get(&record.key)
@@ -418,42 +396,20 @@ impl AntiEntropy {
             }
         }
         // What the other has no record of any more was settled and collected there meanwhile.
-        for key in looked_at {
+        for key in keys {
             op.missing.remove(&key);
         }
-        op.merges_left = merges.len();
-        op.merging_since_ns = cx.now.mono_ns;
-        op.step = Step::Merging;
-        let is_empty = merges.is_empty();
-        let bytes = merges.iter().map(Record::encoded_len).sum();
-        self.pacing.note_bytes(cx.now, bytes);
-        self.stats.records += merges.len() as u64;
-        let merges = merges.into_iter().map(|record| (Purpose::Sync, record));
-        self.merge(cx, id, merges);
-        self.set_repair_deadline(cx, id);
-        if is_empty {
-            self.on_merges_done(cx, id);
-        }
+        self.merge_repaired(cx, id, merges);
     }
 
-    /// The store has merged one of the records.
-    pub(super) fn on_repair_merged(&mut self, cx: &mut Context<'_>, id: u64, status: Status) {
+    pub(super) fn on_repair_merged(&mut self, cx: &mut Context<'_>, id: u64, merged: Merged) {
         let Some(op) = self.repair(id) else { return };
-        op.merges_left = op.merges_left.saturating_sub(1);
-        op.passed_over += usize::from(status != Status::Ok);
-        op.records_merged += usize::from(status == Status::Ok);
-        op.has_failed |= op.passed_over >= PASSED_OVER_MAX;
-        if op.merges_left == 0 {
-            self.on_merges_done(cx, id);
-        }
-    }
-
-    fn on_merges_done(&mut self, cx: &mut Context<'_>, id: u64) {
-        let Some(op) = self.repair(id) else { return };
-        let (epoch, since_ns) = (op.epoch, op.merging_since_ns);
+        op.passed_over += merged.refused;
+        op.records_merged += merged.stored;
+        let epoch = op.epoch;
         let rows = std::mem::take(&mut op.fetched);
-        if op.has_failed {
-            return self.end_repair(cx, id);
+        if op.passed_over >= PASSED_OVER_MAX {
+            return self.on_repair_failed(cx, id);
         }
         let is_over = op.is_over();
         if op.is_large && op.records_merged >= FETCH_KEYS_MAX {
@@ -464,7 +420,7 @@ impl AntiEntropy {
             let rows = rows.into_iter().map(|row| (epoch, row));
             cx.order(LedgerOrder::Rows(rows.collect()));
         }
-        self.note_merged_page(cx, since_ns);
+        self.note_merged_page(cx, merged.since_ns);
         if !is_over && !self.pacing.may_go_on(cx.now) {
             return self.rest_repair(cx, id);
         }
@@ -472,7 +428,7 @@ impl AntiEntropy {
     }
 
     fn rest_repair(&mut self, cx: &mut Context<'_>, id: u64) {
-        self.set_repair_deadline(cx, id);
+        self.begin_step(cx, id);
         if let Some(op) = self.repair(id) {
             op.step = Step::Resting;
             self.resting.push_back(id);
@@ -504,19 +460,4 @@ impl RepairOp {
             }
         }
     }
-}
-
-pub(super) fn row_of(partition: PartitionId, row: Row) -> Option<IndexRow> {
-    let kind = u8::try_from(row.kind).ok()?;
-    Some(IndexRow {
-        partition,
-        bucket: u16::try_from(row.bucket).ok()?,
-        version: Version {
-            hlc: Hlc(row.hlc),
-            node: NodeId(row.node),
-        },
-        digest: Digest(hash_of(&row.digest)?),
-        kind: Kind::try_from(kind).ok()?,
-        key: row.key,
-    })
 }

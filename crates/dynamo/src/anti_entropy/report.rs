@@ -51,6 +51,8 @@ pub struct Copying {
     pub bytes_left: Option<u64>,
     /// The time for those at the rate so far.
     pub seconds_left: Option<u64>,
+    /// Whether copying has paused, because the disk is near its reserve.
+    pub is_paused: bool,
 }
 
 /// The figures of copying, and from where they count.
@@ -152,7 +154,7 @@ impl AntiEntropy {
             bytes: stats.streamed_bytes - bytes,
             checked_pages: self.streams.checked_pages,
             bytes_left: estimate.bytes,
-            seconds_left: estimate.seconds,
+            seconds_left: estimate.seconds.filter(|_| !copying.is_paused),
             ..copying
         };
     }
@@ -171,6 +173,8 @@ impl AntiEntropy {
             let is_left = ledger.partition(partition).state != PartitionState::Held;
             // What this node has anyway counts only if it was lost.
             let is_gained = is_next && !is_current;
+            copying.is_paused |=
+                is_gained && is_left && stage == RingStage::Stream && !cx.has_room_for_gains();
             let is_its_own = is_current && stage != RingStage::Cleanup;
             if is_gained || ((is_its_own || is_next) && is_left) {
                 copying.partitions += 1;

@@ -83,7 +83,7 @@ impl AntiEntropy {
         };
         let members = self.members.keys().copied();
         let free: Vec<NodeId> = members.filter(|it| self.is_free(cx, *it)).collect();
-        let can_ask = |node| free.binary_search(&node).is_ok();
+
         let mut items: Vec<(PartitionId, Epoch)> = Vec::new();
         for (&partition, progress) in &self.progress {
             let entry = ledger.partition(partition);
@@ -96,6 +96,8 @@ impl AntiEntropy {
             if is_filling || self.catching_up.contains(&partition) {
                 continue;
             }
+            let can_ask =
+                |node| free.binary_search(&node).is_ok() && !cx.is_deferred(partition, node);
             let pending = progress.pending(entry.settled, ledger.closed).into_iter();
             let pending = pending.filter(|epoch| progress.can_advance(*epoch, can_ask));
             items.extend(pending.map(|epoch| (partition, epoch)));
@@ -122,6 +124,7 @@ impl AntiEntropy {
                     progress
                         .is_some_and(|progress| progress.has_to_ask(member, root.epoch, root.root))
                         && !self.queued.contains(&key)
+                        && !cx.is_deferred(root.partition, member)
                 })
                 .take(MESSAGE_ITEMS_MAX)
                 .copied()

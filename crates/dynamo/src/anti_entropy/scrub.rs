@@ -45,11 +45,11 @@ use mds_storage::store::{
 };
 use mds_types::{Epoch, NodeId, PartitionId, RingStage};
 
-use super::{AntiEntropy, Context, Progress, STEP_TIMEOUT_NS, SyncOp};
+use super::exchange::Exchange;
+use super::{AntiEntropy, Context, Progress, SyncOp};
 use crate::store_io::LedgerOrder;
 use crate::sync_io::{RangeAnswer, SyncAnswer, SyncQuery};
 use crate::ticker::{QUIET_TICK_NS, TICK_NS};
-use crate::wire::{Message, encoded_len};
 
 use compare::Difference;
 use coverage::Coverage;
@@ -179,7 +179,7 @@ impl Walk {
 /// A step of a pass in flight.
 pub(super) struct ScrubOp {
     phase: Phase,
-    due_ns: u64,
+    pub(super) exchange: Exchange,
     partition: PartitionId,
     /// Where the walk stands behind this step, and whether it is over.
     next: Option<(Scrub, bool)>,
@@ -207,18 +207,18 @@ enum Phase {
     Theirs { asked: NodeId },
     /// This node's own rows of the same range.
     Mine,
-    /// Records of these keys were asked for.
-    Records { asked: NodeId, keys: Vec<Bytes> },
+    /// A replica was asked for the records of differing rows.
+    Records { asked: NodeId },
     /// Records are being merged.
-    Merging { left: usize },
+    Merging,
 }
 
 impl ScrubOp {
     /// Whether it waits for this node.
     pub(super) fn waits_for(&self, node: NodeId) -> bool {
         match &self.phase {
-            Phase::Own | Phase::Mine | Phase::Merging { .. } => false,
-            Phase::Lost { asked, .. } | Phase::Theirs { asked } | Phase::Records { asked, .. } => {
+            Phase::Own | Phase::Mine | Phase::Merging => false,
+            Phase::Lost { asked, .. } | Phase::Theirs { asked } | Phase::Records { asked } => {
                 *asked == node
             }
             Phase::Sums { waiting, .. } => waiting.contains(&node),
@@ -294,7 +294,7 @@ impl AntiEntropy {
         let at = walk.at.clone();
         let op = ScrubOp {
             phase: Phase::Own,
-            due_ns: cx.now.mono_ns + STEP_TIMEOUT_NS,
+            exchange: Exchange::default(),
             partition: at.partition(),
             next: None,
             range: None,
@@ -304,7 +304,7 @@ impl AntiEntropy {
         };
         let id = self.ops.insert(SyncOp::Scrub(Box::new(op)));
         scrub.is_step_in_flight = true;
-        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
+        self.begin_step(cx, id);
         cx.ask(id, SyncQuery::Scrub(Box::new(at)));
     }
 
@@ -396,15 +396,6 @@ impl AntiEntropy {
         }
     }
 
-    pub(super) fn on_scrub_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
-        if self
-            .scrub_op(id)
-            .is_some_and(|op| op.due_ns <= cx.now.mono_ns)
-        {
-            self.on_scrub_failed(cx, id);
-        }
-    }
-
     fn scrub_op(&mut self, id: u64) -> Option<&mut ScrubOp> {
         match self.ops.get_mut(id) {
             Some(SyncOp::Scrub(op)) => Some(op),
@@ -413,27 +404,9 @@ impl AntiEntropy {
     }
 
     fn set_phase(&mut self, cx: &mut Context<'_>, id: u64, phase: Phase) {
-        let due_ns = cx.now.mono_ns + STEP_TIMEOUT_NS;
         if let Some(op) = self.scrub_op(id) {
             op.phase = phase;
-            op.due_ns = due_ns;
-            self.deadlines.insert(due_ns, id);
-        }
-    }
-
-    /// Asks a replica. The step fails if that cannot be reached.
-    fn scrub_ask(
-        &mut self,
-        cx: &mut Context<'_>,
-        id: u64,
-        to: NodeId,
-        message: &Message,
-        phase: Phase,
-    ) {
-        self.set_phase(cx, id, phase);
-        match self.send(cx, to, message) {
-            true => self.scrub.stats.bytes += encoded_len(message) as u64,
-            false => self.on_scrub_failed(cx, id),
+            self.begin_step(cx, id);
         }
     }
 

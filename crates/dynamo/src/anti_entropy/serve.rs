@@ -177,11 +177,7 @@ impl AntiEntropy {
             }
             Message::HashesReply(reply) => self.on_hashes_reply(cx, reply.id, reply),
             Message::RowsReply(reply) => self.on_rows_reply(cx, reply.id, reply.clone()),
-            Message::FetchReply(reply) => {
-                self.on_fetch_reply(cx, reply.id, reply);
-                self.on_scrub_fetched(cx, reply.id, reply);
-                self.on_page_fetched(cx, reply);
-            }
+            Message::FetchReply(reply) => self.on_fetch_reply(cx, reply),
             Message::RepairReports(theirs) => drop(self.on_repair_reports(cx, from, theirs)),
             Message::VersionsReply(reply) => self.on_versions_reply(cx, reply),
             Message::RangeReply(reply) => self.on_range_reply(cx, reply.id, from, reply),

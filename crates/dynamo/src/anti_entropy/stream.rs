@@ -399,11 +399,12 @@ fn wants_stream(cx: &Context<'_>, partition: PartitionId) -> bool {
 }
 
 /// Whether records may be copied now: into a gained partition only when every new write reaches
-/// it.
+/// it, and only while the disk has room.
 fn may_stream(cx: &Context<'_>, partition: PartitionId) -> bool {
     let is_gained = !cx.rings.holds_in(RingUse::CURRENT, partition, cx.view.me);
     match cx.rings.stage() {
         RingStage::Prepare | RingStage::WriteBoth => !is_gained,
+        RingStage::Stream => !is_gained || cx.has_room_for_gains(),
         _ => true,
     }
 }

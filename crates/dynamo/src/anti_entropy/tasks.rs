@@ -9,7 +9,8 @@
 //! 2. `Prepare` is acknowledged only when all partitions that this node gains are empty and ready
 //!    to take writes.
 //! 3. Ready means: every partition of this node whose replicas change is whole, and every epoch
-//!    before E1 is verified in the group of both rings.
+//!    before E1 is verified in the group of both rings. A replica with a full disk only has to give
+//!    the others what it has (see `mds_protocol::verification`).
 //! 4. A partition that was lost is wiped only when every member has acknowledged a ring without it.
 
 use std::collections::BTreeSet;
@@ -33,6 +34,11 @@ const REPEAT_NS: u64 = 1_000_000_000;
 pub(super) struct RingTasks {
     /// An order to settle is on its way to the store.
     pub(super) is_settling: bool,
+    /// Whether this node has been excluded from a ring change, as far as it knows since its start.
+    pub(super) was_excluded: bool,
+    /// The partitions in which the change does not wait for this node to catch up, and the version
+    /// of the rings under which that was found.
+    source_only: BTreeSet<(TopologyVersion, PartitionId)>,
     /// Partitions for which a stream was begun in this life and under this change.
     begun: BTreeSet<PartitionId>,
     /// Since when `begun` counts: the change's first version that this node saw.
@@ -106,6 +112,15 @@ impl AntiEntropy {
     pub(super) fn tick_tasks(&mut self, cx: &mut Context<'_>, has_drained: bool) {
         let (rings, me) = (cx.rings, cx.view.me);
         self.follow_change(rings);
+        self.tasks.source_only.clear();
+        if !cx.takes_values {
+            let held = self.progress.keys().copied();
+            let source_only = held.filter(|partition| cx.is_source_only(*partition, me));
+            let version = rings.version();
+            self.tasks
+                .source_only
+                .extend(source_only.map(|partition| (version, partition)));
+        }
         if cx.now.mono_ns < self.tasks.ordered_until_ns {
             return;
         }
@@ -238,7 +253,11 @@ impl AntiEntropy {
                 return true;
             }
             let is_held = ledger.partition(partition).state == PartitionState::Held;
-            is_held && self.is_verified_up_to(partition, needed)
+            let is_source_only = self
+                .tasks
+                .source_only
+                .contains(&(rings.version(), partition));
+            is_held && (is_source_only || self.is_verified_up_to(partition, needed))
         })
     }
 

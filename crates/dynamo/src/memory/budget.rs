@@ -156,7 +156,7 @@ impl Budget {
             unread_replies: share(4, 1024 * MIB),
             http_bodies: share(8, 256 * MIB),
             http_connections: share(MIB / 2, 1024),
-            script: share(16, DATABASE_SCRIPT_BYTES_MAX),
+            script: share(4, DATABASE_SCRIPT_BYTES_MAX),
             script_threads: share(256 * MIB, 4).max(2),
         }
     }

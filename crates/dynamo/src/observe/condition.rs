@@ -24,6 +24,8 @@ pub enum Trouble {
     AwaitingUpgrade(String),
     /// The cluster refuses this start for good, and why.
     Refused(String),
+    /// This node has applied other entries of Raft's log than the leader.
+    LogDiverged,
     /// Nothing is served any more, and why.
     Stopped(String),
     /// The node is told to stop.
@@ -102,12 +104,13 @@ impl Unserved {
 
 impl Trouble {
     /// All kinds, as metrics name them.
-    pub const KINDS: [&'static str; 23] = [
+    pub const KINDS: [&'static str; 24] = [
         "starting",
         "unborn",
         "joining",
         "awaiting_upgrade",
         "refused",
+        "log_diverged",
         "stopped",
         "stopping",
         "store_closed",
@@ -136,6 +139,7 @@ impl Trouble {
             Trouble::Joining => "joining",
             Trouble::AwaitingUpgrade(_) => "awaiting_upgrade",
             Trouble::Refused(_) => "refused",
+            Trouble::LogDiverged => "log_diverged",
             Trouble::Stopped(_) => "stopped",
             Trouble::Stopping => "stopping",
             Trouble::StoreClosed => "store_closed",
@@ -194,6 +198,10 @@ impl fmt::Display for Trouble {
                 "this node is joining its cluster: its start has not been acknowledged yet",
             ),
             Trouble::Refused(reason) => write!(f, "permanently refused: {reason}"),
+            Trouble::LogDiverged => f.write_str(
+                "this node has another Raft log than the leader, so it may have other users or \
+                 another ring: `mydatastore status` on another node names the one to replace",
+            ),
             Trouble::AwaitingUpgrade(reason)
             | Trouble::Stopped(reason)
             | Trouble::StoreHindered(reason) => f.write_str(reason),
@@ -354,7 +362,9 @@ impl fmt::Display for Condition {
 
 pub(crate) fn standing_trouble(view: &ClusterView) -> Option<Trouble> {
     match &view.standing {
-        MemberState::Active | MemberState::Waiting => None,
+        MemberState::Active | MemberState::Waiting => {
+            view.raft.has_diverged.then_some(Trouble::LogDiverged)
+        }
         MemberState::Unborn => Some(Trouble::Unborn),
         MemberState::Joining => Some(Trouble::Joining),
         MemberState::AwaitingUpgrade => Some(Trouble::AwaitingUpgrade(view.upgrade_obstacle())),

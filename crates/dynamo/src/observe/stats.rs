@@ -202,7 +202,9 @@ impl CoreStats {
                 counts.ok += 1;
                 counts.latency.record(latency_ns);
             }
-            Some(E::BadRequest(_) | E::TooLarge { .. } | E::DiskFull) => counts.refused += 1,
+            Some(E::BadRequest(_) | E::TooLarge { .. } | E::DiskFull | E::OverCap) => {
+                counts.refused += 1
+            }
             Some(E::Unavailable { .. }) => counts.unavailable += 1,
             Some(E::Overloaded(_) | E::OutOfMemory) => counts.overloaded += 1,
             Some(E::NotReady(_)) => counts.not_ready += 1,

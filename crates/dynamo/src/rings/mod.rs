@@ -296,6 +296,7 @@ mod tests {
             region: String::new(),
             zone: String::new(),
             weight: 100,
+            placed_as: None,
         };
         Ring {
             topology: Arc::new(Topology {

@@ -18,6 +18,7 @@ fn seen_from(home: &str, n: &str, w: Quorum) -> (RingMap, Replicas) {
         region: ["us", "eu", "asia"][node as usize % 3].to_owned(),
         zone: String::new(),
         weight: 100,
+        placed_as: None,
     };
     let current = Ring {
         topology: Arc::new(Topology {

@@ -19,7 +19,6 @@
 
 mod batch;
 mod caches;
-mod counts;
 mod flush;
 mod flushes;
 mod garbage;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use mds_protocol::sequence::{Commits, is_key};
 use mds_storage::pace::Pace;
+use mds_storage::pace::Unpaced;
 use mds_storage::store::{KeyQuery, KeyState, StoreError, StoreReader};
 use mds_types::database::{before_keys, database_of, prefix, slot_of_database};
 use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
@@ -11,7 +12,7 @@ use super::caches::{CachePage, CacheQuery};
 use super::garbage::{GarbageAnswer, GarbageQuery};
 use super::keys::{KeysAnswer, KeysQuery};
 use super::pins::PinQuery;
-use super::{Flushes, Inspector, Ticket, counts, keys, pins};
+use super::{Flushes, Inspector, Ticket, keys, pins};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
@@ -230,8 +231,9 @@ pub fn answer(
             prefix,
             wall_ms,
         } => {
-            let census = counts::answer(reader, *partition, prefix, *wall_ms)?;
-            Ok(ReadAnswer::Count(census))
+            let usage = reader.usage(*partition, *wall_ms, &Unpaced)?;
+            let census = usage.get(&database_of(prefix)).map(|usage| usage.census);
+            Ok(ReadAnswer::Count(census.unwrap_or_default()))
         }
     }
 }

@@ -391,7 +391,7 @@ pub struct Telling {
     pub since_us: u64,
 }
 
-/// What the front-end of a node tells those of the others. It has no answer.
+/// What the front-end of a node tells those of the others. Any answer is news too.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct News {
     /// What was told of listeners before holds no more.
@@ -433,6 +433,86 @@ pub struct News {
     /// The replication IDs of the links that the sender, or a node before it, has seen online.
     #[prost(string, repeated, tag = "13")]
     pub witnessed_links: Vec<String>,
+    /// `ip:port` at which the sender's replica port listens. Empty if it is not told.
+    #[prost(string, tag = "14")]
+    pub replica_addr: String,
+    /// The only node that gets this message. `None`: all do.
+    #[prost(fixed64, optional, tag = "15")]
+    pub to: Option<u64>,
+    /// It is answered once all earlier news of the sender has taken effect.
+    #[prost(message, optional, boxed, tag = "16")]
+    pub request: Option<Box<FrontRequest>>,
+    /// The answer to the receiver's `request`.
+    #[prost(message, optional, tag = "17")]
+    pub reply: Option<FrontReply>,
+    /// For a client of the receiver, to which a client of the sender redirects.
+    #[prost(message, optional, boxed, tag = "18")]
+    pub invalidation: Option<Box<Invalidation>>,
+    /// The ID of the client that an `invalidation` was for, if that is not connected.
+    #[prost(uint64, optional, tag = "19")]
+    pub missing_client: Option<u64>,
+}
+
+/// What a [`FrontRequest`] asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+#[repr(i32)]
+pub enum FrontRequestKind {
+    /// Only a reply.
+    Sync = 0,
+    /// The words are a `CLIENT LIST`.
+    ListClients = 1,
+    /// The words are a `CLIENT KILL`.
+    KillClients = 2,
+    /// The words are a `CLIENT UNBLOCK`.
+    UnblockClient = 3,
+    /// The sender will have invalidations for the client whose ID is the number.
+    Redirect = 4,
+    /// The function libraries have changed.
+    DropLibraries = 5,
+    /// The number is the new `busy-reply-threshold`.
+    SetScriptTime = 6,
+}
+
+/// What the front-end of a node asks those of all others, from feature level 16 on.
+#[derive(Clone, PartialEq, Eq, ::prost::Message)]
+pub struct FrontRequest {
+    /// It ascends with the requests of the sender, also across restarts.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// What it asks for.
+    #[prost(enumeration = "FrontRequestKind", tag = "2")]
+    pub kind: i32,
+    /// See the kind.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub words: Vec<Bytes>,
+    /// See the kind.
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+}
+
+/// One node's part of the result of a [`FrontRequest`].
+#[derive(Clone, PartialEq, Eq, ::prost::Message)]
+pub struct FrontReply {
+    /// The ID of the request.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The clients that it has found.
+    #[prost(uint64, tag = "2")]
+    pub clients: u64,
+    /// Their lines of `CLIENT LIST`.
+    #[prost(string, tag = "3")]
+    pub lines: String,
+}
+
+/// Keys that a client must drop from its cache.
+#[derive(Clone, PartialEq, Eq, ::prost::Message)]
+pub struct Invalidation {
+    /// The ID of the client.
+    #[prost(uint64, tag = "1")]
+    pub client: u64,
+    /// As it names them. Empty: all keys.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: Vec<Bytes>,
 }
 
 /// The link of a Redis or Valkey that follows the cluster as a replica.

@@ -42,9 +42,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use batch::{BATCHED_RECORD_BYTES_MAX, Batch, BatchWriter, Entry, Fingerprint};
 pub use data::{
-    Changes, CursorKey, Describe, Description, Distance, FindCursor, Get, GetReply, KeySelection,
-    KeysRead, LastBatch, LastBatches, Listeners, News, OffsetQuestion, Pause, Ping, Pong, Publish,
-    Purpose, Put, PutReply, Relay, ReplicaLink, Scan, ScanReply, Status, Telling,
+    Changes, CursorKey, Describe, Description, Distance, FindCursor, FrontReply, FrontRequest,
+    FrontRequestKind, Get, GetReply, Invalidation, KeySelection, KeysRead, LastBatch, LastBatches,
+    Listeners, News, OffsetQuestion, Pause, Ping, Pong, Publish, Purpose, Put, PutReply, Relay,
+    ReplicaLink, Scan, ScanReply, Status, Telling,
 };
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{

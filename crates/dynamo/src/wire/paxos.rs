@@ -403,6 +403,9 @@ pub struct ForwardReply {
     /// With `Overloaded`: too few replicas have the disk space for it.
     #[prost(bool, tag = "9")]
     pub is_disk_full: bool,
+    /// With `Overloaded`: the database is above its size cap.
+    #[prost(bool, tag = "40")]
+    pub is_over_cap: bool,
     /// With `Overloaded`: it does not fit below the node's memory limit.
     #[prost(bool, tag = "10")]
     pub is_out_of_memory: bool,

@@ -521,6 +521,7 @@ fn one_of_each() -> Vec<Message> {
             got: 5,
             of: 6,
             is_disk_full: false,
+            is_over_cap: false,
             is_out_of_memory: false,
             is_catching_up: false,
         }),

@@ -8,17 +8,19 @@
 //!
 //! 1. A run that has a question writes and publishes nothing, and the script cannot catch that.
 //! 2. An answer describes a moment between the client's call and the run that takes effect. Lists
-//!    and counts of keys include the script's own changes.
+//!    and counts of keys include the script's own changes, and a sequencer
+//!    [reads](super::stored_keys) them itself.
 //! 3. The same question gets the same answer, so the runs of a script converge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Handler, Refusal, Reply, Spec, WorkingSet, integer};
+use mds_commands::{Handler, Refusal, Reply, Spec, WorkingSet, glob, integer};
 
 use super::listings::{Listings, NO_LISTINGS};
-use super::scan::{ScanCall, Scans, WRONG_NUMBER};
+use super::scan::{PageRequest, ScanCall, Scans, WRONG_NUMBER};
+use super::stored_keys::{self, Unlisted};
 use crate::words::{number, number_of};
 
 /// The word before the replies that a script is given.
@@ -37,8 +39,8 @@ const STEPS_PER_KEY: usize = 20;
 /// The deepest nesting of a reply.
 const DEPTH_MAX: usize = 16;
 
-/// The most keys that `RANDOMKEY` chooses from.
-pub const SAMPLE_KEYS: usize = 512;
+/// `RANDOMKEY` draws from a list of all keys if there are fewer. Otherwise it draws from a sample.
+const DRAWN_KEYS_MAX: u64 = 16_384;
 
 const NOT_NAMED: &str = "ERR a script can call this command only if its text names it, as in \
     redis.call('info')";
@@ -71,6 +73,19 @@ impl Answers {
         let questions = why.strip_prefix(WANTED)?.split_whitespace();
         let questions = questions.map(|question| question.split(',').map(word).collect());
         questions.collect()
+    }
+
+    /// Whether this reply is the error of a run that has to list or count keys.
+    pub fn are_keys_wanted_by(reply: &Reply) -> bool {
+        let is_about_keys = |question: &Question| {
+            let is = |name: &[u8]| question[0].eq_ignore_ascii_case(name);
+            is(b"DBSIZE") || is(b"RANDOMKEY") || PageRequest::of(question).is_some()
+        };
+        Listings::wanted_by(reply).is_some()
+            || Answers::wanted_by(reply)
+                .iter()
+                .flatten()
+                .any(is_about_keys)
     }
 
     /// Its form on the wire, which precedes that of the script.
@@ -165,6 +180,14 @@ fn take_reply(words: &mut &[Bytes], depth: usize) -> Option<Reply> {
     })
 }
 
+/// All keys from before the script that match a pattern.
+fn stored_keys(pattern: &[u8], db: &WorkingSet) -> Result<Vec<Bytes>, Unlisted> {
+    if db.is_flushed() {
+        return Ok(Vec::new());
+    }
+    Ok(stored_keys::list(db, pattern, None, u64::MAX)?.keys)
+}
+
 /// The questions of one run.
 #[derive(Default)]
 pub(crate) struct Inquiry {
@@ -176,10 +199,15 @@ pub(crate) struct Inquiry {
     unlisted: Option<String>,
     /// The position in the sample of the next `RANDOMKEY`.
     drawn: usize,
+    /// All stored keys, once `RANDOMKEY` has listed them.
+    all_keys: Option<Vec<Bytes>>,
     scans: Scans,
     /// The keys that answers have looked at since [`Inquiry::take_steps`].
     visited: usize,
 }
+
+const SCAN_NOT_NAMED: &str = "ERR to continue from the cursor of an earlier call, the script's \
+    text must name the command, as in redis.call('scan', ...)";
 
 /// The run has to end, because it needs an answer.
 pub(crate) struct Interrupted;
@@ -246,7 +274,8 @@ impl Inquiry {
 
     /// Answers `KEYS` or `SCAN`.
     pub(crate) fn list(&mut self, words: &[Bytes], db: &mut WorkingSet) -> Answered {
-        let Some(answers) = self.answers.clone() else {
+        let at_sequencer = || db.require_sequencer().ok().map(|()| Arc::default());
+        let Some(answers) = self.answers.clone().or_else(at_sequencer) else {
             return Ok(Err(db.over_limit(NO_LISTINGS)));
         };
         if words[0].eq_ignore_ascii_case(b"scan") {
@@ -259,15 +288,16 @@ impl Inquiry {
             return Ok(Err(WRONG_NUMBER.into()));
         };
         let keys = self.matching(pattern, &answers.listings, db)?;
-        Ok(Ok(Reply::Array(
-            keys.into_iter().map(Reply::Bulk).collect(),
-        )))
+        Ok(keys.map(|keys| Reply::Array(keys.into_iter().map(Reply::Bulk).collect())))
     }
 
     fn scan(&mut self, call: &ScanCall, answers: &Answers, db: &mut WorkingSet) -> Answered {
         if db.is_flushed() {
             let keys = self.matching(&call.request.pattern, &answers.listings, db)?;
-            return Ok(Ok(call.reply(keys, 0, db)));
+            return Ok(keys.map(|keys| call.reply(keys, 0, db)));
+        }
+        if self.answers.is_none() && self.scans.is_foreign(call.request.cursor) {
+            return Ok(Err(db.over_limit(SCAN_NOT_NAMED)));
         }
         let step = self
             .scans
@@ -280,12 +310,76 @@ impl Inquiry {
         pattern: &[u8],
         listings: &Listings,
         db: &WorkingSet,
-    ) -> Result<BTreeSet<Bytes>, Interrupted> {
-        self.visited += listings.listed(pattern, db).map_or(0, <[_]>::len) + db.keys().count();
-        listings.matching(pattern, db).map_err(|why| {
-            self.unlisted = Some(why);
-            Interrupted
-        })
+    ) -> Result<Result<BTreeSet<Bytes>, Refusal>, Interrupted> {
+        let stored = match stored_keys(pattern, db) {
+            Ok(keys) => Some(keys),
+            Err(Unlisted::Refused(why)) => return Ok(Err(db.over_limit(why))),
+            Err(Unlisted::NoSource) => listings.listed(pattern).map(<[_]>::to_vec),
+            Err(Unlisted::Later) => None,
+        };
+        let Some(stored) = stored else {
+            self.unlisted = Some(Listings::request(pattern));
+            return Err(Interrupted);
+        };
+        Ok(Ok(self.with_own_changes(stored, pattern, db)))
+    }
+
+    fn with_own_changes(
+        &mut self,
+        stored: Vec<Bytes>,
+        pattern: &[u8],
+        db: &WorkingSet,
+    ) -> BTreeSet<Bytes> {
+        self.visited += stored.len() + db.keys().count();
+        let mut keys = BTreeSet::from_iter(stored);
+        for key in db.keys().filter(|key| glob::matches(pattern, key)) {
+            if db.is_there(key) {
+                keys.insert(key.clone());
+            } else {
+                keys.remove(key);
+            }
+        }
+        keys
+    }
+
+    /// Answers `DBSIZE`, and `RANDOMKEY` in a small database, from the sequencer's keys.
+    fn answer_by_keys(&mut self, handler: Handler, db: &mut WorkingSet) -> Result<Reply, Unlisted> {
+        let count = db
+            .source()
+            .ok_or(Unlisted::NoSource)?
+            .key_count()
+            .filter(|_| !db.is_flushed());
+        match (handler, count) {
+            (Handler::DbSize, Some(keys)) => {
+                self.visited += db.keys().count();
+                Ok(Reply::Integer(
+                    keys.cast_signed().saturating_add(db.keys_gained()).max(0),
+                ))
+            }
+            (Handler::DbSize, None) => {
+                let stored = stored_keys(b"*", db)?;
+                Ok(Reply::length(self.with_own_changes(stored, b"*", db).len()))
+            }
+            (Handler::RandomKey, _) if count < Some(DRAWN_KEYS_MAX) => {
+                if self.all_keys.as_ref().is_none_or(Vec::is_empty) || db.is_flushed() {
+                    let stored = stored_keys(b"*", db)?;
+                    self.all_keys = Some(Vec::from_iter(self.with_own_changes(stored, b"*", db)));
+                    if self.all_keys.as_ref().is_some_and(Vec::is_empty) {
+                        return Ok(Reply::Nil);
+                    }
+                }
+                let keys = self.all_keys.get_or_insert_default();
+                while !keys.is_empty() {
+                    let index = db.random().below(keys.len() as u64) as usize;
+                    if !db.is_known_absent(&keys[index]) {
+                        return Ok(Reply::Bulk(keys[index].clone()));
+                    }
+                    keys.swap_remove(index);
+                }
+                self.answer_by_keys(handler, db)
+            }
+            _ => Err(Unlisted::NoSource),
+        }
     }
 
     /// Answers a command that [is a question](Spec::is_question).
@@ -293,6 +387,12 @@ impl Inquiry {
         let Some(answers) = self.answers.clone() else {
             return Ok(Err(db.over_limit(NOT_NAMED)));
         };
+        match self.answer_by_keys(spec.handler, db) {
+            Ok(reply) => return Ok(Ok(reply)),
+            Err(Unlisted::Refused(why)) => return Ok(Err(db.over_limit(why))),
+            Err(Unlisted::Later) => return self.interrupt(spec.name, words.to_vec(), db),
+            Err(Unlisted::NoSource) => {}
+        }
         let Some(reply) = answers.replies.get(words) else {
             return self.interrupt(spec.name, words.to_vec(), db);
         };
@@ -320,10 +420,6 @@ impl Inquiry {
             if matches!(drawn, Reply::Bulk(key) if !db.is_known_absent(key)) {
                 return Ok(Ok(drawn.clone()));
             }
-        }
-        if sample.len() < SAMPLE_KEYS {
-            let created = db.keys().find(|key| db.is_there(key)).cloned();
-            return Ok(Ok(created.map_or(Reply::Nil, Reply::Bulk)));
         }
         let all = self.list(&["KEYS".into(), "*".into()], db)?;
         Ok(all.map(|all| match all {

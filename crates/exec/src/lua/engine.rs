@@ -1,7 +1,6 @@
 //! A Lua state in which one script after the other runs, none of which notices the others.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -11,25 +10,20 @@ use mds_commands::{Refusal, Reply, WorkingSet};
 use mlua::Error;
 use mlua::chunk::ChunkMode;
 use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, StdLib, Table,
-    Value, VmState,
+    Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
 };
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::answers::{Answers, Inquiry};
+use super::compiled::{CompiledTexts, Loaded, TextId};
 use super::failure::{LIBRARY, SCRIPT, place, plain, refusal, stopped, text_of};
+use super::kept::Kept;
 use super::library::{Function as Registered, Registration, is_name};
 use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
+use super::patches::{take_library_change, while_loading};
 use super::random::Random;
 use super::trace::Trace;
 use super::values::{self, Room, Unfit};
 use super::{bits, json, msgpack, redis, sha1_hex, structs, text};
-
-/// Texts that are kept compiled, at most; beyond that all are compiled again.
-const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
-
-/// What each of them counts for beside its length.
-const COMPILED_BYTES_MORE: usize = 512;
 
 /// Garbage that may lie around between scripts.
 const GARBAGE_BYTES_MAX: usize = 512 * 1024;
@@ -68,14 +62,12 @@ pub(crate) struct Engine {
     lua: Lua,
     host: Host,
     start: Function,
-    /// Has a library register its functions, and calls one of them.
+    /// Calls a function of a library, which it loads first unless that has been done.
     start_function: Function,
-    /// Only has it register them.
+    /// Only loads a library.
     load: Function,
-    /// Texts with what they were compiled to, by what errors call them and their hashes. These
-    /// are in the registry: a `Function` would take a slot of mlua's small reference stack.
-    compiled: HashMap<(&'static str, u64), (Bytes, RegistryKey)>,
-    compiled_bytes: usize,
+    compiled: CompiledTexts,
+    kept: Kept,
     /// Memory that the state takes between scripts, without garbage.
     rest_bytes: usize,
 }
@@ -133,8 +125,8 @@ impl Engine {
             start,
             start_function,
             load,
-            compiled: HashMap::new(),
-            compiled_bytes: 0,
+            compiled: CompiledTexts::default(),
+            kept: Kept::default(),
             rest_bytes,
         })
     }
@@ -149,9 +141,13 @@ impl Engine {
         trace: &mut Option<Trace>,
     ) -> Option<Result<Reply, Refusal>> {
         let script = match task.function {
-            Some(_) => self.compile_library(task.text),
-            None => self.compile(task.text),
+            Some(_) => self.prepare_library(task.text),
+            None => self.compile(task.text).map(|script| (script, None)),
         };
+        let kept_id = script
+            .as_ref()
+            .ok()
+            .and_then(|(_, kept)| Some(kept.as_ref()?.0));
         let host = &self.host;
         host.meter.begin(*allowance);
         host.random.seed(db.random().draw() as u32);
@@ -167,7 +163,14 @@ impl Engine {
             Some(name) => name.clone(),
             None => task.text.clone(),
         });
-        let outcome = script.and_then(|script| self.returned(script, task));
+        let outcome = script.and_then(|(script, kept)| {
+            self.returned(script, kept.map(|(_, library)| library), task)
+        });
+        if take_library_change()
+            && let Some(compiled) = kept_id.and_then(|id| self.compiled.get_mut(id))
+        {
+            compiled.loaded = Loaded::ForEachCall;
+        }
         *allowance = host.meter.rest();
         std::mem::swap(db, &mut host.db.borrow_mut());
         host.name.take();
@@ -185,13 +188,18 @@ impl Engine {
     }
 
     /// What the client hears, or why nothing was done.
-    fn returned(&self, script: Function, task: &Task<'_>) -> Result<Reply, String> {
+    fn returned(
+        &self,
+        script: Function,
+        kept: Option<Table>,
+        task: &Task<'_>,
+    ) -> Result<Reply, String> {
         let failed = |error: Error| format!("ERR {}", text_of(&error));
         let (keys, arguments) = self.given(task).map_err(failed)?;
         let returned = match task.function {
             Some(name) => {
                 let name = self.lua.create_string(name).map_err(failed)?;
-                let given = (script, keys, arguments, name);
+                let given = (script, kept, keys, arguments, name);
                 self.start_function.call::<MultiValue>(given)
             }
             None => self.start.call::<MultiValue>((script, keys, arguments)),
@@ -251,36 +259,65 @@ impl Engine {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(crate) fn compile(&mut self, text: &[u8]) -> Result<Function, String> {
-        let function = self.function_of(text, SCRIPT);
-        function.map_err(|why| format!("ERR Error compiling script (new function): {why}"))
+    pub(crate) fn compile(&mut self, text: &Bytes) -> Result<Function, String> {
+        let compiled = self.function_of(text, SCRIPT).map(|(_, function)| function);
+        compiled.map_err(|why| format!("ERR Error compiling script (new function): {why}"))
     }
 
-    fn compile_library(&mut self, text: &[u8]) -> Result<Function, String> {
-        let function = self.function_of(text, LIBRARY);
-        function.map_err(|why| format!("ERR Error compiling function: {why}"))
+    fn compile_library(&mut self, text: &Bytes) -> Result<(TextId, Function), String> {
+        let compiled = self.function_of(text, LIBRARY);
+        compiled.map_err(|why| format!("ERR Error compiling function: {why}"))
     }
 
-    /// The functions that a library registers.
+    /// A compiled library, and its loaded form if it stays loaded.
+    fn prepare_library(
+        &mut self,
+        text: &Bytes,
+    ) -> Result<(Function, Option<(TextId, Table)>), String> {
+        let (id, library) = self.compile_library(text)?;
+        if let Some(Loaded::NotYet) = self.compiled.get_mut(id).map(|known| &known.loaded) {
+            self.functions(text)?;
+        }
+        let kept = match self.compiled.get_mut(id).map(|known| &known.loaded) {
+            Some(Loaded::Kept(key)) => self.lua.registry_value(key).ok(),
+            _ => None,
+        };
+        Ok((library, kept.map(|kept| (id, kept))))
+    }
+
+    /// Loads a library, and returns the functions that it registers.
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(super) fn functions(&mut self, library: &[u8]) -> Result<Registration, String> {
-        self.host.meter.begin(Allowance::MODEST);
-        let limited = self.limit_memory(Allowance::MODEST);
-        limited.map_err(|error| format!("ERR {}", text_of(&error)))?;
-        let library = self.compile_library(library)?;
-        let registered = self
-            .load
-            .call::<(Option<Vec<Table>>, Option<LuaString>, Option<String>)>(library);
+    pub(super) fn functions(&mut self, text: &Bytes) -> Result<Registration, String> {
+        let failed = |error: Error| format!("ERR {}", text_of(&error));
+        self.host.meter.begin(Allowance::LIBRARY);
+        let (id, library) = self.compile_library(text)?;
+        self.limit_memory(Allowance::LIBRARY).map_err(failed)?;
+        // Each call changes the globals, so they are created before writes are watched.
+        let globals = self.lua.create_table().map_err(failed)?;
+        let registered = while_loading(|| {
+            let given = (library, globals);
+            self.load
+                .call::<(Option<Table>, Option<LuaString>, Option<String>)>(given)
+        });
         if let Some(why) = self.host.meter.why_stopped() {
             return Err(why.into_owned());
         }
-        let (functions, why, valkey_name) =
-            registered.map_err(|error| format!("ERR {}", text_of(&error)))?;
-        if let Some(why) = why {
-            let why = values::on_one_line(&why.as_bytes());
-            return Err(format!("ERR Error registering functions: {why}"));
+        let (loaded, why, valkey_name) = registered.map_err(failed)?;
+        let Some(loaded) = loaded else {
+            let why = why.map(|why| values::on_one_line(&why.as_bytes()));
+            return Err(format!(
+                "ERR Error registering functions: {}",
+                why.unwrap_or_default()
+            ));
+        };
+        let functions: Table = loaded.raw_get("functions").map_err(failed)?;
+        if let Some(compiled) = self.compiled.get_mut(id)
+            && let Loaded::NotYet = compiled.loaded
+        {
+            let key = self.lua.create_registry_value(loaded).map_err(failed)?;
+            compiled.loaded = Loaded::Kept(key);
         }
         let read = |function: Table| -> mlua::Result<Registered> {
             Ok(Registered {
@@ -289,9 +326,8 @@ impl Engine {
                 flags: function.raw_get("flags")?,
             })
         };
-        let functions = functions.into_iter().flatten().map(read);
-        let functions = functions.collect::<mlua::Result<Vec<_>>>();
-        let functions = functions.map_err(|error| format!("ERR {}", text_of(&error)))?;
+        let functions = functions.sequence_values().map(|function| read(function?));
+        let functions = functions.collect::<mlua::Result<_>>().map_err(failed)?;
         Ok(Registration {
             functions,
             valkey_name,
@@ -299,22 +335,26 @@ impl Engine {
     }
 
     /// Scripts cannot change what a text was compiled to, and each run gives it a scope of its own.
-    fn function_of(&mut self, text: &[u8], chunk: &'static str) -> Result<Function, String> {
-        let name = (chunk, xxh3_64(text));
+    fn function_of(
+        &mut self,
+        text: &Bytes,
+        chunk: &'static str,
+    ) -> Result<(TextId, Function), String> {
         let explain = |error| text_of(&error).into_owned();
-        if let Some((_, key)) = self.compiled.get(&name).filter(|(known, _)| known == text) {
-            return self.lua.registry_value(key).map_err(explain);
+        let (id, is_compiled) = self.compiled.find(text, chunk);
+        if let Some(compiled) = self.compiled.get_mut(id).filter(|_| is_compiled) {
+            let function = self.lua.registry_value(&compiled.function);
+            return Ok((id, function.map_err(explain)?));
         }
         let function = self.read(text, chunk).map_err(explain)?;
-        if self.compiled_bytes > COMPILED_BYTES_MAX {
-            (self.compiled, self.compiled_bytes) = Default::default();
-            self.lua.expire_registry_values();
-        }
         let key = self.lua.create_registry_value(&function).map_err(explain)?;
-        self.compiled_bytes += text.len() + COMPILED_BYTES_MORE;
-        self.compiled
-            .insert(name, (Bytes::copy_from_slice(text), key));
-        Ok(function)
+        self.compiled.insert(id, text, key);
+        self.lua.expire_registry_values();
+        if text.len() >= GARBAGE_BYTES_MAX {
+            // Its code must not count as garbage, for which the state would be dropped.
+            self.rest_bytes = collect(&self.lua).map_err(explain)?;
+        }
+        Ok((id, function))
     }
 
     fn read(&self, text: &[u8], chunk: &str) -> mlua::Result<Function> {
@@ -329,6 +369,11 @@ impl Engine {
         };
         let chunk = self.lua.load(text).set_name(chunk);
         chunk.set_mode(ChunkMode::Text).into_function()
+    }
+
+    /// Whether the process has room to keep this state.
+    pub(crate) fn fits(&mut self) -> bool {
+        self.kept.resize(self.rest_bytes + self.compiled.bytes)
     }
 
     /// Clears away what scripts have left, if that is much. Whether the next one can run here.

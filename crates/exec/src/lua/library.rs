@@ -13,7 +13,7 @@ use mds_commands::{Reply, dump_of_libraries, glob, libraries_of_dump};
 use mds_types::limits::VALUE_BYTES_MAX;
 
 use super::script::with_engine;
-use super::{SCRIPT_BYTES_MAX, values};
+use super::{Needs, SCRIPT_BYTES_MAX, values};
 
 /// Libraries that there can be: a node that meets them for the first time runs them all.
 pub const LIBRARIES_MAX: usize = 128;
@@ -59,7 +59,8 @@ pub(super) struct Registration {
 /// It uses a name that only Valkey has, or it does not load.
 pub fn check_loads_in_redis(text: &[u8]) -> Result<(), String> {
     let library = name_of(text)?;
-    match with_engine(|engine| engine.functions(text))??.valkey_name {
+    let text = Bytes::copy_from_slice(text);
+    match with_engine(|engine| engine.functions(&text))??.valkey_name {
         Some(name) => Err(format!(
             "the function library `{library}` uses the name `{name}`, which Redis lacks"
         )),
@@ -82,6 +83,8 @@ pub struct Library {
     pub text: Bytes,
     /// What it has registered, in order.
     pub functions: Vec<Function>,
+    /// What its functions may ask.
+    pub needs: Needs,
 }
 
 /// What happens to a library whose name is taken.
@@ -124,7 +127,12 @@ impl Libraries {
 
     /// The value that holds them.
     pub fn dump(&self) -> Bytes {
-        dump_of_libraries(self.0.values().map(|library| &library.text))
+        dump_of_libraries(self.texts())
+    }
+
+    /// The text of each.
+    pub fn texts(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.values().map(|library| &library.text)
     }
 
     /// Whether there is none.
@@ -152,14 +160,15 @@ impl Libraries {
                 "ERR the library has {length} bytes, but the limit is {SCRIPT_BYTES_MAX}"
             ));
         }
-        let functions = with_engine(|engine| engine.functions(text))??.functions;
-        if functions.is_empty() {
-            return Err("ERR No functions registered".to_owned());
-        }
-        let library = Library {
-            text: Bytes::copy_from_slice(text),
-            functions,
-        };
+        let known = LATEST.with_borrow(|latest| {
+            let (_, libraries) = latest.as_ref()?;
+            libraries
+                .0
+                .get(&name)
+                .filter(|known| known.text == *text)
+                .cloned()
+        });
+        let library = known.map_or_else(|| Library::of(text), Ok)?;
         let others = self.0.iter().filter(|(other, _)| **other != name);
         let others = others.flat_map(|(_, other)| &other.functions);
         let mut taken = others.filter(|other| library.has(&other.name));
@@ -258,6 +267,21 @@ impl Libraries {
 }
 
 impl Library {
+    /// Compiles and runs a text, which can take long.
+    fn of(text: &[u8]) -> Result<Library, String> {
+        // It must not keep its client's input alive.
+        let text = Bytes::copy_from_slice(text);
+        let functions = with_engine(|engine| engine.functions(&text))??.functions;
+        if functions.is_empty() {
+            return Err("ERR No functions registered".to_owned());
+        }
+        Ok(Library {
+            needs: Needs::of(&text),
+            text,
+            functions,
+        })
+    }
+
     fn has(&self, function: &str) -> bool {
         let mut functions = self.functions.iter();
         functions.any(|own| own.name.eq_ignore_ascii_case(function))

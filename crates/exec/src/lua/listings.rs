@@ -1,14 +1,13 @@
 //! `KEYS` in scripts.
 //!
-//! A working set has only the keys that were put there. So a script that asks which there are is
-//! broken off, with an error that names its pattern. The front-end lists these keys, and gives it
-//! again with the list: it is of a moment before the script, but for what the script has done
-//! itself.
+//! Where the keys cannot be [listed](super::stored_keys), as on the sequencer of release 0.6.0, a
+//! script that asks for them is broken off with an error that names its pattern. The front-end
+//! lists these keys, and sends the script again with the list.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_commands::{Reply, WorkingSet, glob};
+use mds_commands::Reply;
 
 use crate::words::{number, number_of};
 
@@ -19,8 +18,7 @@ const LISTED: &str = "mds.listed";
 const WANTED: &str = "MDS.UNLISTED";
 
 /// The error for a script that no front-end lists keys for.
-pub const NO_LISTINGS: &str = "ERR KEYS and SCAN can be called only on the single-Redis port, by a \
-    script whose text contains their name";
+pub const NO_LISTINGS: &str = "ERR a script can call KEYS and SCAN only on the single-Redis port";
 
 /// The keys that match some patterns.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -42,31 +40,14 @@ impl Listings {
     }
 
     /// The keys from before the script that match a pattern, if they are known.
-    pub(super) fn listed(&self, pattern: &[u8], db: &WorkingSet) -> Option<&[Bytes]> {
-        if db.is_flushed() {
-            return Some(&[]);
-        }
+    pub(super) fn listed(&self, pattern: &[u8]) -> Option<&[Bytes]> {
         self.0.get(pattern).map(Vec::as_slice)
     }
 
-    /// The keys that match a pattern, or the error that asks for their list.
-    pub(super) fn matching(
-        &self,
-        pattern: &[u8],
-        db: &WorkingSet,
-    ) -> Result<BTreeSet<Bytes>, String> {
-        let Some(listed) = self.listed(pattern, db) else {
-            let bytes: String = pattern.iter().map(|byte| format!(" {byte}")).collect();
-            return Err(format!("{WANTED}{bytes}"));
-        };
-        let mut keys: BTreeSet<Bytes> = listed.iter().cloned().collect();
-        for key in db.keys().filter(|key| glob::matches(pattern, key)) {
-            match db.is_there(key) {
-                true => keys.insert(key.clone()),
-                false => keys.remove(key),
-            };
-        }
-        Ok(keys)
+    /// The error that asks for the keys that match a pattern.
+    pub(super) fn request(pattern: &[u8]) -> String {
+        let bytes: String = pattern.iter().map(|byte| format!(" {byte}")).collect();
+        format!("{WANTED}{bytes}")
     }
 
     pub(crate) fn words(&self) -> Vec<Bytes> {

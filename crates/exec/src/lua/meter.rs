@@ -27,9 +27,15 @@ pub const TIME_MAX: Duration = Duration::from_secs(1);
 /// Memory that a script may take.
 pub const MEMORY_BYTES_MAX: usize = 96 * 1024 * 1024;
 
-/// The time of a script in a database that has a sequencer. After this time, Redis begins to refuse
-/// its other clients.
-pub const DATABASE_TIME_MAX: Duration = Duration::from_secs(5);
+/// The time of a script in a database, unless `busy-reply-threshold` is higher. After this time,
+/// Redis begins to refuse its other clients.
+pub const DATABASE_TIME_MIN: Duration = Duration::from_secs(5);
+
+/// The most time that this setting can give it. All commands of the database wait meanwhile.
+pub const DATABASE_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// Where a clock ends a script in a database, it has so many times the steps. No machine does more.
+const CLOCKED_STEPS_FACTOR: usize = 10;
 
 const STOPPED: &str = "the script was stopped, and wrote nothing";
 
@@ -88,13 +94,20 @@ impl Allowance {
         is_last: false,
     };
 
-    /// For a command that has others with the same keys waiting for it, and for loading a library.
+    /// For a command that has others with the same keys waiting for it.
     pub const MODEST: Allowance = Allowance {
         steps: 1_000_000,
         time: Duration::from_millis(25),
         memory_bytes: MEMORY_BYTES_MAX,
         garbage_bytes: GARBAGE_BYTES_MAX,
         ..Allowance::BRIEF
+    };
+
+    /// For loading a library. Redis allows half a second. A pause of the thread must not make a
+    /// stored library unreadable, so only steps count.
+    pub(crate) const LIBRARY: Allowance = Allowance {
+        steps: STEPS_MAX / 2,
+        ..Allowance::UNTIMED
     };
 
     /// For the start of a Lua state, which a pause of the thread must not fail.
@@ -111,12 +124,15 @@ impl Allowance {
     /// As [`Allowance::full`], for a program that neither has to end within a Paxos round nor has
     /// to fit its reply into one frame.
     pub fn for_database(time: Duration) -> Allowance {
+        let last = Allowance::last(time.min(DATABASE_TIME_MAX));
+        let factor = CLOCK.get().map_or(1, |_| CLOCKED_STEPS_FACTOR);
         Allowance {
+            steps: last.steps * factor,
             memory_bytes: mds_types::limits::DATABASE_SCRIPT_BYTES_MAX,
             reply_bytes: 192 * 1024 * 1024,
             reply_items: 2_000_000,
             command_steps: 32_000_000,
-            ..Allowance::last(time.min(DATABASE_TIME_MAX))
+            ..last
         }
     }
 
@@ -261,6 +277,13 @@ impl Meter {
         Ok(())
     }
 
+    /// So much has left the working set.
+    pub(crate) fn release(&self, bytes: usize) {
+        let mut allowance = self.allowance.get();
+        allowance.memory_bytes += bytes;
+        self.allowance.set(allowance);
+    }
+
     /// The script has missed a key, or a page.
     pub(crate) fn go_on_blind(&self) {
         let excess = self.left.get().saturating_sub(BLIND_STEPS_MAX);
@@ -295,6 +318,9 @@ impl Meter {
         let limit = self.limit.borrow();
         let (code, why) = match self.reason()? {
             Reason::Steps => ("ERR", "it takes too many steps"),
+            Reason::Time if self.allowance.get().time >= DATABASE_TIME_MIN => {
+                ("ERR", "it takes too long; see busy-reply-threshold")
+            }
             Reason::Time => ("ERR", "it takes too long"),
             Reason::Memory if self.allowance.get().is_reduced => {
                 ("OOM", "it takes more memory than 'memory_max' allows")

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `script.rs`, `library.rs` | a script with its arguments, and libraries of functions |
 //! | `engine.rs`, `prelude.lua` | the Lua state and the sandbox |
+//! | `compiled.rs`, `kept.rs` | compiled scripts and loaded libraries, and their memory limit |
 //! | `redis.rs` | the `redis` library |
 //! | `answers.rs`, `listings.rs`, `scan.rs`, `needs.rs` | what only a front-end can answer |
 //! | `trace.rs` | the calls of a script, for `MONITOR` and client-side caching |
@@ -19,9 +20,11 @@
 
 mod answers;
 mod bits;
+mod compiled;
 mod engine;
 mod failure;
 mod json;
+mod kept;
 mod library;
 mod listings;
 mod meter;
@@ -35,6 +38,7 @@ mod reach;
 mod redis;
 mod scan;
 mod script;
+mod stored_keys;
 mod structs;
 #[cfg(test)]
 mod tests;
@@ -42,13 +46,19 @@ mod text;
 mod trace;
 mod values;
 
-pub use answers::{Answers, Question, SAMPLE_KEYS};
+pub use answers::{Answers, Question};
+pub use kept::limit_kept_memory;
 pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy, check_loads_in_redis};
 pub use listings::{Listings, NO_LISTINGS};
-pub use meter::{Allowance, DATABASE_TIME_MAX, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
+pub use meter::{
+    Allowance, DATABASE_TIME_MAX, DATABASE_TIME_MIN, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX,
+    limit_time,
+};
 pub use needs::Needs;
 pub use scan::PageRequest;
-pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
+pub use script::{
+    SCRIPT_BYTES_MAX, SCRIPT_BYTES_MAX_AT_LEVEL_15, Script, check, check_length, forget_engine,
+};
 pub use trace::Trace;
 pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};
 

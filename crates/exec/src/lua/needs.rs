@@ -24,6 +24,8 @@ const NAME_BYTES_MAX: usize = "randomkey".len();
 pub struct Needs {
     /// It names `KEYS` or `SCAN`.
     pub listings: bool,
+    /// It names `SCAN`. Only the client's node can continue from the cursor of an earlier call.
+    pub pages: bool,
     /// It calls a command that [is a question](mds_commands::Spec::is_question).
     pub replies: bool,
     /// It uses the result of `PUBLISH` or `SPUBLISH`.
@@ -49,7 +51,10 @@ impl Needs {
             };
             let call = || before_call(&text[..at]);
             match spec.handler {
-                Handler::Keys | Handler::Scan => needs.listings = true,
+                Handler::Keys | Handler::Scan => {
+                    needs.listings = true;
+                    needs.pages |= spec.handler == Handler::Scan;
+                }
                 Handler::Publish | Handler::Spublish => {
                     needs.subscribers |= call().is_some_and(expects_value);
                 }
@@ -59,11 +64,22 @@ impl Needs {
         needs
     }
 
+    /// What is left to ask if a sequencer runs the script, lists its keys and counts subscribers.
+    #[must_use]
+    pub fn at_sequencer(self) -> Needs {
+        Needs {
+            pages: self.pages,
+            replies: self.replies,
+            ..Needs::default()
+        }
+    }
+
     /// What either may ask.
     #[must_use]
     pub(crate) fn union(self, other: Needs) -> Needs {
         Needs {
             listings: self.listings || other.listings,
+            pages: self.pages || other.pages,
             replies: self.replies || other.replies,
             subscribers: self.subscribers || other.subscribers,
         }
@@ -112,7 +128,8 @@ mod tests {
             ("pcall(server.call, 'dbsize') redis.pcall'time'", "replies"),
             ("local state = 'info' log('select', \"dbsize\") --'", ""),
             ("redis.call('hset', KEYS[1], 'info', 1) rcall('wait')", ""),
-            ("local name = 'scan'", "listings"),
+            ("local name = 'keys'", "listings"),
+            ("local name = 'scan'", "pages"),
             ("if x then redis.call('publish', 'c', 1) end", ""),
             ("x = 1\nrcall('PUBLISH', 'c', 1)", ""),
             ("return redis.call('publish', 'c', 1)", "subscribers"),
@@ -120,7 +137,8 @@ mod tests {
             ("if rcall('publish', 'c', 1) == 0 then end", "subscribers"),
         ] {
             let expected = Needs {
-                listings: expected == "listings",
+                listings: matches!(expected, "listings" | "pages"),
+                pages: expected == "pages",
                 replies: expected == "replies",
                 subscribers: expected == "subscribers",
             };

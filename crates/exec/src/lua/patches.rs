@@ -1,7 +1,7 @@
 //! The Rust side of the changes that `build.rs` makes to Lua.
 
 use std::cell::Cell;
-use std::ffi::c_uint;
+use std::ffi::{c_int, c_uint};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -35,6 +35,37 @@ extern "C" fn mds_lua_refused() {
 /// Whether the allocator has refused memory on this thread since the last call.
 pub(super) fn take_refused_allocation() -> bool {
     WAS_REFUSED.take()
+}
+
+thread_local! {
+    static IS_LOADING: Cell<bool> = const { Cell::new(false) };
+    static HAS_LIBRARY_CHANGED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Lua asks this for each new table and captured variable, and marks it if the answer is not 0.
+#[unsafe(no_mangle)]
+extern "C" fn mds_lua_is_loading() -> c_int {
+    IS_LOADING.get().into()
+}
+
+/// Lua calls this function before it writes to a marked table or variable.
+#[unsafe(no_mangle)]
+extern "C" fn mds_lua_library_changes() {
+    HAS_LIBRARY_CHANGED.set(true);
+}
+
+/// Runs `load`. Later writes to the tables and variables that it creates are reported.
+pub(super) fn while_loading<T>(load: impl FnOnce() -> T) -> T {
+    IS_LOADING.set(true);
+    let loaded = load();
+    IS_LOADING.set(false);
+    HAS_LIBRARY_CHANGED.set(false);
+    loaded
+}
+
+/// Whether there has been such a write on this thread since the last call.
+pub(super) fn take_library_change() -> bool {
+    HAS_LIBRARY_CHANGED.take()
 }
 
 #[cfg(test)]

@@ -368,8 +368,8 @@ local function registration(...)
     return function_
 end
 
--- Runs a library, and returns its functions in order, and by their names.
-local function load(library)
+-- Runs a library with these empty globals. Returns them, and its functions in order and by name.
+local function load(library, own)
     local functions, by_name = {}, {}
     local redis = setmetatable({}, { __index = named_while_loading, __metatable = false })
     function redis.register_function(...)
@@ -383,7 +383,6 @@ local function load(library)
         end
         functions[#functions + 1], by_name[name] = function_, function_
     end
-    local own = {}
     local scope_of_own = { __metatable = false, __newindex = scope.__newindex }
     function scope_of_own.__index(_, name)
         if name ~= 'redis' and name ~= 'server' then
@@ -399,8 +398,7 @@ local function load(library)
     library()
     -- Its functions see what scripts do.
     scope_of_own.__index = scope.__index
-    rawset(own, '_G', own)
-    return functions, by_name
+    return { globals = own, functions = functions, by_name = by_name }
 end
 
 -- A compiled text is kept for its next run, and must not hold on to anything of this one.
@@ -419,23 +417,30 @@ local function start(script, keys, arguments)
     return ended(script, raw_xpcall(script, host.report))
 end
 
-local function start_function(library, keys, arguments, name)
+local next = globals.next
+local function start_function(library, loaded, keys, arguments, name)
     return ended(library, raw_xpcall(function()
-        local _, by_name = load(library)
-        return by_name[name:lower()].callback(keys, arguments)
+        loaded = loaded or load(library, {})
+        current = loaded.globals
+        -- An earlier call may have used them.
+        for global in next, current do
+            rawset(current, global, nil)
+        end
+        rawset(current, '_G', current)
+        return loaded.by_name[name:lower()].callback(keys, arguments)
     end, host.report))
 end
 
--- The functions of a library and its `valkey_name`, or nothing and why it has none.
-local function functions_of(library)
+-- A loaded library and its `valkey_name`, or nothing and why it does not load.
+local function load_only(library, own)
     valkey_name = nil
-    local is_done, functions = ended(library, raw_xpcall(function()
-        return (load(library))
+    local is_done, loaded = ended(library, raw_xpcall(function()
+        return load(library, own)
     end, host.explain))
     if is_done then
-        return functions, nil, valkey_name
+        return loaded, nil, valkey_name
     end
-    return nil, functions
+    return nil, loaded
 end
 
-return start, start_function, functions_of
+return start, start_function, load_only

@@ -225,15 +225,18 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
             is_sharded: spec.handler == Handler::Spublish,
         };
         return match db.publish(published) {
-            Ok(()) => {
-                let count = host.inquiry.borrow_mut().subscribers(spec, channel);
+            Ok(receivers) => {
+                let ask = || host.inquiry.borrow_mut().subscribers(spec, channel);
+                let count = receivers.map_or_else(ask, Reply::length);
                 Ok((values::to_lua(lua, &host.meter, count, false)?, Value::Nil))
             }
             Err(why) => error(&why),
         };
     }
     let length = |db: &WorkingSet| command.get(1).map_or(0, |key| db.string_bytes(key));
-    let (changes, before) = (db.changes(), length(&db));
+    let changes = db.changes();
+    let before = length(&db);
+    let changed_before = changed_bytes(&db, spec, &command);
     let confined = host
         .user
         .borrow()
@@ -252,9 +255,13 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         return Err(stopped(Stopped));
     }
     if db.changes() > changes {
-        // A few words make a long value, as those of `SETRANGE` do.
-        let grown = length(&db).saturating_sub(before);
-        host.meter.hold(grown.max(bytes)).map_err(stopped)?;
+        let (released, held) = changed_before
+            .zip(changed_bytes(&db, spec, &command))
+            // A few words make a long value, as those of `SETRANGE` do.
+            .unwrap_or_else(|| (0, length(&db).saturating_sub(before).max(bytes)));
+        db.count_script_write(released, held);
+        host.meter.release(released);
+        host.meter.hold(held).map_err(stopped)?;
     }
     if !db.missing().is_empty() || db.is_short_of_pages() {
         host.meter.go_on_blind();
@@ -279,6 +286,17 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         }
         Err(why) => error(&why),
     }
+}
+
+/// The memory of the keys of a command, if it is known because all of them have new values.
+fn changed_bytes(db: &WorkingSet, spec: &Spec, command: &[Bytes]) -> Option<usize> {
+    let row = spec.resolve(command.arg(1));
+    let mut places = row
+        .takes(command.len())
+        .then(|| row.keys.of(command))?
+        .peekable();
+    places.peek()?;
+    places.map(|place| db.changed_bytes(&command[place])).sum()
 }
 
 /// The error for a command that is not served here. Redis may know it, as it does `MOVE`.

@@ -1,4 +1,5 @@
-//! `SCAN` in scripts. A front-end reads the pages, and passes them as [answers](super::answers).
+//! `SCAN` in scripts. The sequencer [lists](super::stored_keys) the pages of a scan that the script
+//! has begun. A front-end reads those of any other, and passes them as [answers](super::answers).
 //!
 //! **Invariants**
 //!
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use mds_commands::{NOT_AN_INTEGER, Refusal, Reply, WorkingSet, glob, integer};
 
 use super::answers::Question;
+use super::stored_keys::{self, Unlisted};
 use crate::words::{number, number_of};
 
 /// The first word of the question for a page.
@@ -138,9 +140,16 @@ impl ScanCall {
 pub(super) struct Scans {
     /// The keys of the working set that a scan has yet to return, by the name of its next page.
     own_keys: BTreeMap<Question, BTreeSet<Bytes>>,
+    /// The key of each cursor that this run has made.
+    cursors: BTreeMap<u64, Bytes>,
 }
 
 impl Scans {
+    /// Whether the cursor comes from outside this run, so that only a front-end has its page.
+    pub(super) fn is_foreign(&self, cursor: u64) -> bool {
+        cursor != 0 && !self.cursors.contains_key(&cursor)
+    }
+
     /// Answers a call, and adds the keys that it looks at to `visited`.
     ///
     /// # Errors
@@ -164,8 +173,28 @@ impl Scans {
             );
         }
         let mut keys = BTreeSet::new();
+        let after = self.cursors.get(&request.cursor);
+        let listed = if after.is_some() || request.cursor == 0 {
+            stored_keys::list(db, &request.pattern, after, request.count)
+        } else {
+            Err(Unlisted::NoSource)
+        };
         // No page is needed twice, so this bound matters only if cursors form a cycle.
-        for _ in 0..=answers.len() {
+        let mut pages_max = 0;
+        match listed {
+            Ok(listed) => {
+                *visited += 1 + listed.keys.len();
+                keys.extend(listed.keys);
+                let cursor_after = |last: &Bytes| Some(db.source()?.cursor_after(last));
+                request.cursor = listed.last.as_ref().and_then(cursor_after).unwrap_or(0);
+                self.cursors
+                    .extend(listed.last.map(|last| (request.cursor, last)));
+            }
+            Err(Unlisted::Refused(why)) => return Ok(Err(db.over_limit(why))),
+            Err(Unlisted::Later) => return Err(request),
+            Err(Unlisted::NoSource) => pages_max = answers.len() + 1,
+        }
+        for _ in 0..pages_max {
             let answer = answers.get(&request.name());
             if let Some(Reply::Error(why)) = answer {
                 return Ok(Err(why.clone()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
+use mds_commands::{Growth, Refusal, Reply, WorkingSet};
 use mds_types::database::PREFIX_BYTES;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
@@ -18,7 +18,10 @@ use super::trace::Trace;
 use crate::words::{number, number_of};
 
 /// Length of a script, at most.
-pub const SCRIPT_BYTES_MAX: usize = 128 * 1024;
+pub const SCRIPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A node of release 0.6.0 refuses a longer script, and can read no library if one is longer.
+pub const SCRIPT_BYTES_MAX_AT_LEVEL_15: usize = 128 * 1024;
 
 /// What a script is called among the words of commands; a function's name stands behind the latter
 /// two. Where the text says itself that it does not write, the first will do.
@@ -60,7 +63,7 @@ impl Script {
     /// # Errors
     /// The text is too long, or its first line asks for what is not there.
     pub fn new(text: Bytes, keys: Vec<Bytes>, arguments: Vec<Bytes>) -> Result<Script, String> {
-        check_length(&text)?;
+        check_length(&text, SCRIPT_BYTES_MAX)?;
         Ok(Script {
             is_read_only: is_without_writes(&text)?,
             text,
@@ -310,7 +313,7 @@ impl Script {
         let growth = db.growth();
         if growth != Growth::Allowed {
             match self.growth_on_low_disk() {
-                Growth::Refused => return Some(Err(OUT_OF_SPACE.into())),
+                Growth::Refused => return Some(Err(db.shortage.error().into())),
                 within => db.set_growth(within),
             }
         }
@@ -333,17 +336,18 @@ fn fits_any_keyspace(key: &[u8]) -> bool {
     PREFIX_BYTES + key.len() <= KEY_BYTES_MAX
 }
 
-/// Checks a script's text against [`SCRIPT_BYTES_MAX`].
+/// Checks the length of a script or a library.
 ///
 /// # Errors
-/// The text is longer.
-pub fn check_length(text: &[u8]) -> Result<(), String> {
-    match text.len() {
-        ..=SCRIPT_BYTES_MAX => Ok(()),
-        length => Err(format!(
-            "ERR the script has {length} bytes, but the limit is {SCRIPT_BYTES_MAX}"
-        )),
+/// The text is longer than the limit.
+pub fn check_length(text: &[u8], limit: usize) -> Result<(), String> {
+    let length = text.len();
+    if length > limit {
+        return Err(format!(
+            "ERR the script has {length} bytes, but the limit is {limit}"
+        ));
     }
+    Ok(())
 }
 
 /// Says what is wrong with a script's text, if anything is.
@@ -362,15 +366,14 @@ pub(crate) fn with_engine<T>(task: impl FnOnce(&mut Engine) -> T) -> Result<T, S
         None => Engine::new().map_err(|error| format!("ERR cannot start Lua: {error}"))?,
     };
     let outcome = task(&mut engine);
-    if engine.tidy() {
+    if engine.tidy() && engine.fits() {
         ENGINE.set(Some(engine));
     }
     Ok(outcome)
 }
 
-/// Has the next script of this thread run in a new state.
-#[cfg(test)]
-pub(super) fn forget_engine() {
+/// Frees the Lua state of this thread. Its next script runs in a new one.
+pub fn forget_engine() {
     ENGINE.take();
 }
 

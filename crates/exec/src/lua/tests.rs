@@ -316,7 +316,7 @@ fn texts_are_checked_before_they_run() {
          near '='";
     assert_eq!(why, expected);
     let long = Bytes::from(vec![b' '; SCRIPT_BYTES_MAX + 1]);
-    assert!(check(&long).unwrap_err().contains("the limit is 131072"));
+    assert!(check(&long).unwrap_err().contains("the limit is 4194304"));
     let check = |text: &'static str| check(&Bytes::from_static(text.as_bytes()));
     assert_eq!(check("#!lua flags=allow-stale,no-writes\nreturn 1"), Ok(()));
     assert!(check("#!python").unwrap_err().contains("Unexpected engine"));
@@ -686,4 +686,76 @@ fn the_name_of_a_library_may_be_quoted() {
     let text = "#!lua name=\"l\"\nredis.register_function('f', function() end)";
     let loaded = crate::Libraries::default().load(&text.into(), false);
     assert_eq!(loaded.as_deref(), Ok("l"));
+}
+
+/// Calls the function `f` of a library with this body.
+fn call_of(body: &str) -> Program {
+    let text = format!("#!lua name=l\n{body}\nredis.register_function('f', f)");
+    Script::of_function(text.into(), "f".into(), Vec::new(), Vec::new()).into()
+}
+
+#[test]
+fn a_library_stays_loaded() {
+    let call = call_of("for i = 1, 1e6 do end local function f() return 1 end");
+    let steps = || {
+        let mut allowance = Allowance::MODEST;
+        call.run_within(&mut WorkingSet::new(NOW_MS, BYTES_MAX, 0), &mut allowance)
+    };
+    // Loading it takes more steps than the call has.
+    assert_eq!(
+        [steps(), steps()],
+        [Some(Reply::Integer(1)), Some(Reply::Integer(1))]
+    );
+}
+
+#[test]
+fn no_call_sees_what_an_earlier_one_has_done_to_its_library() {
+    for body in [
+        "local n = 0 local function f() n = n + 1 return n end",
+        "local t = {n = 0} local function f() t.n = t.n + 1 return t.n end",
+        "local t = {0} local function f() t[1] = t[1] + 1 return t[1] end",
+        "local t = {{}} local function f() table.insert(t[1], 0) return #t[1] end",
+        "local t = {1, 2} local function f() return table.remove(t, 1) end",
+        "local t = {1, 0} local function f() local n = t[1] table.sort(t) return n end",
+        "local t = {} local function f() local n = t.n or 1 rawset(t, 'n', 2) return n end",
+        "local t = {} local function f() \
+         local n = t.n or 1 setmetatable(t, {__index = {n = 2}}) return n end",
+        "local function f() local n = rawget(_G, 'n') or 1 rawset(_G, 'n', 2) return n end",
+    ] {
+        let call = call_of(body);
+        for _ in 0..3 {
+            assert_eq!(call.answer(NOW_MS, None), Reply::Integer(1), "{body}");
+        }
+    }
+}
+
+#[test]
+fn a_script_is_charged_for_what_it_keeps_and_not_for_what_it_overwrites() {
+    let run = |command: &str| {
+        let text = format!("local s = ('x'):rep(1e3) for i = 1, 2e4 do {command} end return 1");
+        let mut db = WorkingSet::new(NOW_MS, 64 << 20, 0);
+        db.place("key".into(), None);
+        let mut allowance = Allowance::for_database(crate::DATABASE_TIME_MAX).with_memory(8 << 20);
+        script(&text, &[])
+            .run_within(&mut db, &mut allowance)
+            .unwrap()
+    };
+    assert_eq!(run("redis.call('set', KEYS[1], s)"), Reply::Integer(1));
+    assert_eq!(
+        run("redis.call('hset', KEYS[1], 'f', s)"),
+        Reply::Integer(1)
+    );
+    for growing in [
+        "redis.call('rpush', KEYS[1], s)",
+        "redis.call('hset', KEYS[1], i, s)",
+    ] {
+        assert!(matches!(run(growing), Reply::Error(why) if why.starts_with("OOM")));
+    }
+}
+
+#[test]
+fn a_reply_may_be_deeply_nested() {
+    let nested = |depth| format!("local t = 1 for i = 1, {depth} do t = {{t}} end return t");
+    assert!(matches!(reply(&nested(100)), Reply::Array(_)));
+    assert!(error(&nested(200)).contains("nested too deeply"));
 }

@@ -9,8 +9,8 @@ use mlua::{Lua, LuaString, Table, Value};
 use super::failure::stopped;
 use super::meter::Meter;
 
-/// Lists within lists that a script may return.
-pub const REPLY_DEPTH_MAX: usize = 8;
+/// Lists within lists that a script may return. Nodes accept a few more levels from each other.
+pub const REPLY_DEPTH_MAX: usize = 128;
 
 /// Items of all lists that a script returns, at most.
 pub const REPLY_ITEMS_MAX: usize = 100_000;

@@ -1,11 +1,13 @@
 //! Findings about Raft and about changes of the ring.
 
 use mds_cluster::MemberStage;
+use mds_dynamo::anti_entropy::copy_target;
+use mds_types::RingStage;
 
-use super::Draft;
+use super::{Draft, refusals};
 use crate::cluster::{Cluster, Node};
-use crate::health::{Level, NodeState, Restart, RestartAnswer};
-use crate::report::Report;
+use crate::health::{Level, NodeState, Restart};
+use crate::report::{Disk, Report};
 use crate::words::{names, subject};
 
 /// No leader that a majority follows.
@@ -82,9 +84,8 @@ pub(super) fn raft_diverged(cluster: &Cluster, restarts: &[Restart]) -> Option<D
         .advise("Make sure that no data directory is in use twice.");
     let label = &first.label;
     // The cluster usually refuses the second copy, so its node is down when this finding appears.
-    let mut nodes = cluster.nodes.iter().zip(restarts);
-    let (_, restart) = nodes.find(|(node, _)| node.id == first.id)?;
-    if restart.answer == RestartAnswer::No && !restart.unavoidable {
+    let refusal = refusals(cluster, restarts).find(|(node, _)| node.id == first.id);
+    if let Some((_, restart)) = refusal.filter(|(_, restart)| !restart.unavoidable) {
         let advice = format!(
             "Do not stop {label} yet: {}. Resolve the other findings first, and then replace it.",
             restart.reason
@@ -132,6 +133,32 @@ pub(super) fn blocked_change(cluster: &Cluster) -> Option<Draft> {
         .advise(format!("Start {}.", names(&down)))
         .remedy(format!("start {}", names(&down)));
     Some(continue_without(cluster, draft, first))
+}
+
+/// A ring change whose copies have paused for lack of disk space.
+pub(super) fn change_lacks_space(cluster: &Cluster) -> Option<Draft> {
+    let rings = &cluster.view.rings;
+    let has_paused = |node: &Node| {
+        let target = copy_target(rings, node.id);
+        let is_short = |disk: Disk| disk.free_bytes < target.free_bytes_min(disk.reserve_bytes);
+        let report = node.report().filter(|report| report.partitions_to_copy > 0);
+        report.and_then(|report| report.disk).is_some_and(is_short)
+    };
+    if rings.stage != RingStage::Stream {
+        return None;
+    }
+    let nodes = cluster.those(has_paused);
+    let clause = format!("the ring change does not fit on {}", names(&nodes));
+    (!nodes.is_empty()).then(|| {
+        Draft::new("change_lacks_space", Level::Warning, clause)
+            .about(&nodes)
+            .why("Copying pauses near the disk reserve, so that clients can go on writing.")
+            .advise("Enlarge the disk or free space on it, and the change continues.")
+            .solve(
+                "Or abort the change, which deletes the copies:",
+                "transition abort",
+            )
+    })
 }
 
 /// Adds the command that gives up a member which is down, and which works in the present state.

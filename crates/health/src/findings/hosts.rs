@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::Draft;
 use crate::cluster::{Cluster, Node};
 use crate::health::Level;
-use crate::report::Report;
+use crate::report::{LinkState, Report};
 use crate::words::{list, names, subject};
 
 /// Whether a node of another cluster answers at this member's address.
@@ -82,6 +82,27 @@ pub(super) fn loopback_only(cluster: &Cluster) -> Option<Draft> {
             .about(&nodes)
             .why("Applications on other machines cannot fail over to a loopback address.")
             .advise("Set a password, and restart one node at a time with --bind 0.0.0.0.")
+    })
+}
+
+/// Nodes whose `min-replicas-to-write` is not met.
+pub(super) fn too_few_replicas(cluster: &Cluster) -> Option<Draft> {
+    let has_link = |report: &Report| {
+        let replica = report.redis_replica.as_ref();
+        replica.is_some_and(|replica| matches!(replica.state, LinkState::Online(_)))
+    };
+    let copies = cluster.view.live_copies() + cluster.reporting(has_link).len().min(1);
+    let is_unmet = |wanted: u8| copies <= wanted.into();
+    let nodes = cluster.reporting(|report| report.replicas_min.is_some_and(is_unmet));
+    let clause = format!(
+        "{} the writes of Redis clients",
+        subject(&nodes, "refuses", "refuse")
+    );
+    (!nodes.is_empty()).then(|| {
+        Draft::new("too_few_replicas", Level::Warning, clause)
+            .about(&nodes)
+            .why("Fewer replicas run than min-replicas-to-write asks for.")
+            .advise("Start or add nodes, or restart without that option.")
     })
 }
 

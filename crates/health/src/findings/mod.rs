@@ -14,6 +14,7 @@ mod redis_servers;
 mod redundancy;
 mod regions;
 mod repairs;
+mod zones;
 
 use mds_types::ClusterId;
 
@@ -125,6 +126,7 @@ pub(crate) fn of(
     let is_region_down = region_down.is_some();
     found.extend(region_down.or_else(|| redundancy::missing_replicas(cluster, restarts)));
     found.extend(repairs::of(cluster));
+    found.extend(agreement::change_lacks_space(cluster));
     found.extend(nodes::not_serving(cluster));
     found.extend(agreement::raft_diverged(cluster, restarts));
     let checks = [
@@ -150,6 +152,8 @@ pub(crate) fn of(
         databases::inconsistent,
         nodes::down_without_data,
         regions::setting_differs,
+        zones::setting_differs,
+        zones::too_small,
         regions::voters_elsewhere,
         redundancy::weak_quorums,
         loading::closed_keyspaces,
@@ -159,6 +163,7 @@ pub(crate) fn of(
         redis_servers::sentinels,
         redis_servers::refused_replicas,
         redis_replica::link,
+        hosts::too_few_replicas,
         hosts::listed_host_missing,
         hosts::loopback_only,
         hosts::settings_differ,
@@ -212,11 +217,17 @@ fn no_cluster(cluster: &Cluster) -> Draft {
         )
 }
 
-/// The nodes that must not stop.
-fn needed<'a>(cluster: &'a Cluster, restarts: &[Restart]) -> Vec<&'a Node<'a>> {
+/// The nodes that must not stop, each with that decision.
+fn refusals<'a>(
+    cluster: &'a Cluster,
+    restarts: &'a [Restart],
+) -> impl Iterator<Item = (&'a Node<'a>, &'a Restart)> {
     let nodes = cluster.nodes.iter().zip(restarts);
-    let needed = nodes.filter(|(_, restart)| restart.answer == RestartAnswer::No);
-    needed.map(|(node, _)| node).collect()
+    nodes.filter(|(_, restart)| restart.answer == RestartAnswer::No)
+}
+
+fn needed<'a>(cluster: &'a Cluster, restarts: &'a [Restart]) -> Vec<&'a Node<'a>> {
+    refusals(cluster, restarts).map(|(node, _)| node).collect()
 }
 
 fn well(cluster: &Cluster, restarts: &[Restart]) -> Draft {

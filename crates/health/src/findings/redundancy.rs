@@ -164,17 +164,25 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
              This command shows what would be lost and asks for confirmation:";
         return draft.solve(text, "reform");
     }
-    for node in &emptied {
-        let old = node.id;
-        let new = successor(cluster, node).unwrap_or(old);
-        let blockers = &cluster.view.transition.blocked_by;
-        let is_blocking = blockers.iter().any(|blocker| blocker.node == old);
-        if is_blocking && cluster.view.rings.stage.may_abort() {
-            let text = format!("A ring change waits for the old {}. Abort it:", node.name);
-            draft = draft.solve(text, "transition abort");
-        }
-        let text = format!("Replace the old {} with the new one:", node.name);
-        draft = draft.solve(text, &format!("replace {old} --with {new} --wait"));
+    let blockers = &cluster.view.transition.blocked_by;
+    let is_blocking = |node: &&&Node| blockers.iter().any(|blocker| blocker.node == node.id);
+    if let Some(node) = emptied.iter().find(is_blocking)
+        && cluster.view.rings.stage.may_abort()
+    {
+        let text = format!("A ring change waits for the old {}. Abort it:", node.name);
+        draft = draft.solve(text, "transition abort");
+    }
+    if !emptied.is_empty() {
+        let old = emptied.iter().map(|node| format!(" {}", node.id));
+        let new = emptied.iter().filter_map(|node| successor(cluster, node));
+        let arguments = String::from_iter(old.chain(new.map(|id| format!(" --with {id}"))));
+        let old_names = list(
+            emptied.iter().map(|node| node.name.to_owned()).collect(),
+            "and",
+        );
+        let plural = if emptied.len() > 1 { "s" } else { "" };
+        let text = format!("Replace the old {old_names} with the new one{plural}:");
+        draft = draft.solve(text, &format!("replace{arguments} --wait"));
     }
     if let Some(node) = stopped.first() {
         draft = continue_without(cluster, draft, node);
@@ -182,7 +190,7 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
     if stopped.len() > 1 && !cluster.is_changing() {
         draft = draft.advise(
             "That change waits for the other nodes that are down. If they cannot return either, \
-             `exclude` them once it has begun, or `remove` all of them in one command instead.",
+             name them all in one `replace`, with a `--with` for each, or in one `remove`.",
         );
     }
     if !excluded.is_empty() {

@@ -132,9 +132,10 @@ export function bytes(n) {
 export const list = (names, and = 'and') =>
   names.length < 2 ? names.join('') : `${names.slice(0, -1).join(', ')} ${and} ${names.at(-1)}`
 
-/** Milliseconds since 1970 as a time of day, with the date where it is not today's. @param {number} ms */
+/** Milliseconds since 1970 as a time of day, with the date where it is not today's. Empty beyond the range of `Date`. @param {number} ms */
 export function clock(ms, parts = false) {
   const date = new Date(ms)
+  if (Number.isNaN(date.getTime())) return ''
   const day = date.toDateString() === new Date().toDateString() ? '' : `${date.toLocaleDateString()} `
   const rest = parts ? `.${String(date.getMilliseconds()).padStart(3, '0')}` : ''
   return `${day}${date.toLocaleTimeString([], { hourCycle: 'h23' })}${rest}`

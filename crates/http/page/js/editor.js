@@ -1,35 +1,23 @@
-// Changes of a key as a whole: its string or JSON value, TTL and name, its creation and deletion. A value is written or
-// deleted only if it still is as it was seen.
+// Changes of a key as a whole: its string or JSON value, TTL and name, its creation and deletion.
 
-import { EDITED_BYTES_MAX, form } from './data/form.js'
+import { EDITED_BYTES_MAX, keyName } from './data/form.js'
 import { indented, milliseconds } from './data/formats.js'
 import { linkTo } from './data/keyspaces.js'
 import { act } from './data/table.js'
 import { h } from './dom.js'
-import { call } from './redis.js'
 import { session } from './session.js'
 import { bytesOf, decode, encode, JSON_TYPE, kindOf, textOf } from './value.js'
 
 /** @typedef {{version: string, exists: boolean, type?: string, expires: boolean}} Seen */
 /** @typedef {import('./data/table.js').Context} Context */
-
-/** What became of a write, in words. @param {unknown} error */
-function outcome(error) {
-  const { status, message } = /** @type {import('./session.js').Refusal} */ (error)
-  if (status === 412)
-    return 'Nothing was written: another client changed the key in the meantime. Check the new value before you try again.'
-  if (status === 504 || status === undefined)
-    return 'The outcome is unknown: the write may have been applied, or may still be applied. Check the value, and try again if it is still the old one.'
-  if (status === 403) return `Permission denied: ${message}.`
-  return `Nothing was written: ${message}.`
-}
+/** @typedef {import('./data/changes.js').Change} Change */
 
 /**
  * @param {string} key percent-encoded @param {Context} context
  * @param {Record<string, (key: Uint8Array) => import('./data/table.js').Source>} collections by type
  */
 export function editor(key, context, collections) {
-  const { db, changed } = context
+  const { db } = context
   const [path, name] = [`/v1/kv/${key}?db=${db}`, decode(key)]
   /** @type {Seen | null} */
   let seen = null
@@ -96,30 +84,24 @@ export function editor(key, context, collections) {
   }
 
   /**
-   * Sends a write on the condition that the key has `version`. A repetition goes by the version that is shown then.
-   * @param {string} method @param {string} version empty: it does not exist @param {string} query @param {string} done
+   * A request that writes only if the key has `version`.
+   * @param {string} version empty: it does not exist @param {RequestInit} request
    */
-  function conditional(method, version, query, done) {
-    let isRepeated = false
-    return async (/** @type {Uint8Array[]} */ [value]) => {
-      const expected = !isRepeated ? version : seen?.exists ? seen.version : ''
-      isRepeated = true
-      const headers = new Headers(expected ? { 'if-match': `"${expected}"` } : { 'if-none-match': '*' })
-      try {
-        await session.ask(path + query, { method, headers, body: value && new Uint8Array(value) })
-        said.textContent = done
-      } catch (error) {
-        throw new Error(outcome(error), { cause: error })
-      } finally {
-        changed()
-      }
-    }
+  function ifVersion(version, request, query = '') {
+    const headers = new Headers(version ? { 'if-match': `"${version}"` } : { 'if-none-match': '*' })
+    return () => session.ask(path + query, { ...request, headers })
   }
 
-  /** @param {Uint8Array} value @param {string} version @param {string | null} expires */
+  /** All three are from one read, so the expiry is sent only with its version. @param {Uint8Array} value @param {string} version @param {string | null} expires */
   function write(value, version, expires) {
-    const submit = conditional('PUT', version, expires ? `&expires_at_ms=${expires}` : '', 'Saved.')
-    form(body, { fields: [{ label: 'New value', value }], action: 'Save', submit, close })
+    const query = expires ? `&expires_at_ms=${expires}` : ''
+    /** @param {Uint8Array[]} values @returns {Change} */
+    const change = ([text]) => ({
+      commands: [['SET', name, text, 'KEEPTTL']],
+      conditional: ifVersion(version, { method: 'PUT', body: new Uint8Array(text) }, query),
+    })
+    const done = () => (said.textContent = 'Saved.')
+    act(body, { label: 'Edit', fields: [{ label: 'New value', value }], change, done }, context, close)
   }
 
   function createDocument() {
@@ -134,7 +116,7 @@ export function editor(key, context, collections) {
   function editDocument(stored) {
     const readable = indented(textOf(stored) ?? '')
     const value = readable && readable.length <= EDITED_BYTES_MAX ? bytesOf(readable) : stored
-    /** @param {Uint8Array[]} values @returns {import('./data/changes.js').Change} */
+    /** @param {Uint8Array[]} values @returns {Change} */
     const change = ([text]) => ({
       commands: [['JSON.SET', name, '$', text]],
       only: [['JSON.GET', name], stored],
@@ -143,8 +125,11 @@ export function editor(key, context, collections) {
   }
 
   function remove() {
-    const submit = conditional('DELETE', seen?.version ?? '', '', 'Deleted.')
-    form(body, { question: 'Delete this key from all replicas?', action: 'Delete the key', submit, close })
+    const conditional = ifVersion(seen?.version ?? '', { method: 'DELETE' })
+    const change = () => ({ commands: [['DEL', name]], conditional })
+    const done = () => (said.textContent = 'Deleted.')
+    const question = 'Delete this key from all replicas?'
+    act(body, { label: 'Delete the key', question, change, done }, context, close)
   }
 
   function expire() {
@@ -157,11 +142,12 @@ export function editor(key, context, collections) {
   }
 
   function rename() {
-    const submit = async (/** @type {Uint8Array[]} */ [to]) => {
-      if (!(await call(db, ['RENAMENX', name, to]))) throw new Error('A key with this name exists already')
-      location.replace(linkTo(db, encode(to)))
-    }
-    form(body, { fields: [{ label: 'New name', value: name }], action: 'Save', submit, close })
+    const change = (/** @type {Uint8Array[]} */ [to]) => ({
+      commands: [['RENAMENX', name, to]],
+      ifZero: 'A key with this name exists already',
+    })
+    const done = (/** @type {Uint8Array[]} */ [to]) => location.replace(linkTo(db, encode(to)))
+    act(body, { label: 'Rename', fields: [keyName('New name', name)], change, done }, context, close)
   }
 
   return {

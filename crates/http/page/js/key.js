@@ -11,7 +11,7 @@ import { editor } from './editor.js'
 import { signs } from './marks.js'
 import { judge } from './replicas.js'
 import { session } from './session.js'
-import { decode, JSON_TYPE, keyText, kindOf, pathOf, writtenAt } from './value.js'
+import { decode, fitsInPath, JSON_TYPE, keyText, kindOf, pathOf, writtenAt } from './value.js'
 
 const AGAIN_MS = 3000
 const PAGE = 50 // elements, unless they are large
@@ -78,7 +78,11 @@ const facts = ({ type, length, value_bytes = 0, page_bytes = 0, expires_at_ms: a
   h(
     'span',
     null,
-    !at ? 'no TTL' : expired ? `expired ${clock(at)}` : `TTL ${span(at - Date.now())}, until ${clock(at)}`,
+    !at
+      ? 'no TTL'
+      : expired
+        ? `expired ${clock(at)}`
+        : [`TTL ${span(at - Date.now())}`, clock(at) && `, until ${clock(at)}`],
   ),
 ]
 
@@ -92,7 +96,7 @@ export function keyScreen(db, address) {
     h('p', { class: 'chapter' }, h('a', { href: `#/db/${db}` }, 'Keys'), ` · ${nameOf(db)}`),
     h('h1', { class: 'thekey' }, h('code', null, keyText(key) || '""')),
   ]
-  if (/^\.{0,2}$/.test(key)) {
+  if (!fitsInPath(key)) {
     const why = 'Browsers cannot put this key into the path of a URL, so this screen cannot load it. '
     const other = h('a', { href: `#/console/${db}` }, 'Use the console.')
     return { root: h('div', { class: 'onekey' }, title, h('p', null, why, other)) }
@@ -110,11 +114,13 @@ export function keyScreen(db, address) {
   let differ = false
   let hasWritten = false
   let asked = 0
+  let isNodeGone = false
 
   /** @type {import('./data/table.js').Context} */
   const context = {
     db,
     isPeeking: () => differ && !hasWritten,
+    version: () => latest?.version,
     size: () =>
       Math.max(
         1,
@@ -125,7 +131,7 @@ export function keyScreen(db, address) {
       ),
     changed() {
       hasWritten = true
-      look()
+      return look()
     },
   }
   const change = editor(key, context, COLLECTIONS)
@@ -164,7 +170,7 @@ export function keyScreen(db, address) {
   /** @param {Replica} replica */
   function content(replica) {
     if (replica.type === JSON_TYPE) {
-      tables = [documentView(readDocument, largeSize)]
+      tables = [documentView(readDocument, largeSize, context.version)]
       return [h('h2', null, 'Document'), tables[0].root]
     }
     const name = decode(key)
@@ -209,7 +215,6 @@ export function keyScreen(db, address) {
       signs(kinds, undefined, 9),
       h('div', null, h('strong', null, title), h('p', { class: 'dim' }, why)),
     ])
-    const before = latest
     const replica = (latest = found.replicas.find((one) => one.version === newest && one.state === 'value'))
     const expired = (replica?.expires_at_ms ?? Infinity) < Date.now()
     differ = kinds.some((kind) => kind === 'older' || kind === 'none')
@@ -221,9 +226,8 @@ export function keyScreen(db, address) {
       () => replica && facts(replica, expired),
     )
     // A table keeps its page while the collection changes.
-    if (replica?.type && replica.type === before?.type && replica.version !== before.version)
-      for (const one of tables) one.refresh()
     now.say(replica && (replica.type ?? replica.version), () => replica && content(replica))
+    if (replica) for (const one of tables) one.refresh()
     change.update({
       version: newest,
       exists: Boolean(replica) && !expired,
@@ -240,13 +244,20 @@ export function keyScreen(db, address) {
 
   const copies = h('section', { class: 'copies', hidden: true }, partition.root, cards.root)
   look()
+  // It has a timer of its own, because not every user may watch the cluster.
+  const timer = setInterval(() => {
+    if (!isNodeGone && !document.hidden && performance.now() - asked > AGAIN_MS) look()
+  }, AGAIN_MS / 3)
   return {
     root: h('div', { class: 'onekey' }, title, summary.root, change.root, now.root, copies),
-    /** The cluster goes on, and so may this key. @param {import('./model.js').Model} model */
+    /** @param {import('./model.js').Model} model */
     update(model) {
       change.allow(model.may)
-      if (!model.stale && performance.now() - asked > AGAIN_MS) look()
+      isNodeGone = Boolean(model.stale)
     },
-    close: () => leaving.abort(),
+    close() {
+      clearInterval(timer)
+      leaving.abort()
+    },
   }
 }

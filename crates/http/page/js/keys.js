@@ -1,6 +1,6 @@
 // The keys of one keyspace, as a tree or a list, with type, size and TTL.
 
-import { form } from './data/form.js'
+import { form, keyName } from './data/form.js'
 import { indexes } from './data/indexes.js'
 import { chooser, linkTo, nameOf, usual } from './data/keyspaces.js'
 import { Level } from './data/level.js'
@@ -244,10 +244,9 @@ export function keysScreen(db, address) {
   function name() {
     const close = () => naming.replaceChildren()
     const open = async (/** @type {Uint8Array[]} */ [key]) => {
-      if (!key.length) throw new Error('The key needs a name')
       location.hash = linkTo(db, encode(key))
     }
-    form(naming, { fields: [{ label: 'Name of the new key' }], action: 'Continue', submit: open, close })
+    form(naming, { fields: [keyName('Name of the new key')], action: 'Continue', submit: open, close })
   }
 
   draw()
@@ -309,7 +308,7 @@ function row(depth, name, item, isExact = true) {
     h('td', { class: 'figure' }, !isExact && '≥ ', bytes(item.value_bytes)),
     h(
       'td',
-      { class: 'figure', title: at && `Expires ${clock(at)}` },
+      { class: 'figure', title: at && clock(at) ? `Expires ${clock(at)}` : null },
       at && span(Math.max(0, at - Date.now())),
       'keys' in item &&
         item.expiring > 0 &&

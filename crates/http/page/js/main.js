@@ -2,7 +2,7 @@
 // page. A screen is a module of the route's name with a function of that name:
 //   overview(parts, address) => {root, waits?, update?(model), close?()}
 // `parts` is the address behind the name, split at slashes and decoded; `address` is the same as it stands there.
-// A screen that `waits` is shown once something is known of the cluster.
+// A screen that `waits` is shown once something is known of the cluster, so not to a user who may not watch it.
 
 import { h } from './dom.js'
 import { notice, who } from './header.js'
@@ -16,6 +16,7 @@ import { Watch } from './watch.js'
 const ROUTES = {
   overview: '',
   node: '',
+  plan: '',
   history: 'history',
   keys: 'keys',
   key: 'keys',
@@ -31,9 +32,18 @@ const ROUTES = {
 
 const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id))
 const main = element('main')
+const loading = h('p', { class: 'empty' }, 'Loading…')
+const forbidden = h(
+  'div',
+  null,
+  h('h1', null, 'You may not see the state of the cluster.'),
+  h('p', null, h('a', { href: '#/keys' }, 'Go to the keys')),
+)
 
 /** @type {{path: string, screen?: Screen} | null} */
 let shown = null
+/** Whether the user has not gone anywhere since the page was opened, or since the login. */
+let hasJustArrived = true
 
 const watch = new Watch(tell)
 
@@ -106,7 +116,12 @@ function tell() {
 function fill() {
   const screen = shown?.screen
   if (!screen) return
-  if (screen.waits && !watch.model) return main.replaceChildren(h('p', { class: 'empty' }, 'Loading…'))
+  if (screen.waits && !watch.model) {
+    if (watch.isForbidden && hasJustArrived && !path()) return location.replace('#/keys')
+    const placeholder = watch.isForbidden ? forbidden : loading
+    if (!placeholder.isConnected) main.replaceChildren(placeholder)
+    return
+  }
   if (watch.model) screen.update?.(watch.model)
   if (!screen.root.isConnected) main.replaceChildren(screen.root)
   document.title = `${main.querySelector('h1')?.textContent || 'MyDataStore'} · MyDataStore`
@@ -116,6 +131,7 @@ function fill() {
 function changed() {
   shown?.screen?.close?.()
   shown = null
+  hasJustArrived = true
   watch.restart()
   if (session.refused) {
     shown = { path: '\nlogin' }
@@ -129,6 +145,7 @@ function changed() {
 
 element('skip').addEventListener('click', () => main.focus())
 addEventListener('hashchange', () => {
+  hasJustArrived = false
   if (!session.refused) show(true)
 })
 session.addEventListener('change', changed)

@@ -199,6 +199,7 @@ export function overview() {
     used.root,
     basics.root,
     table.root,
+    h('p', null, h('a', { href: '#/plan' }, 'Plan a ring change')),
     numbers,
     internals,
   )

@@ -37,7 +37,9 @@ const exact = (_name, value, context) =>
 export async function run(db, commands, signal, deletes) {
   const body = JSON.stringify({ commands: commands.map((words) => words.map(encoded)) })
   const query = `db=${db}${deletes ? `&deletes=${deletes}` : ''}`
-  const answer = await session.ask(`/v1/commands?${query}`, { method: 'POST', body, signal })
+  // If a connection closes before the reply, the browser may send the request again without telling the page.
+  const headers = new Headers({ 'idempotency-key': crypto.getRandomValues(new Uint32Array(4)).join('-') })
+  const answer = await session.ask(`/v1/commands?${query}`, { method: 'POST', headers, body, signal })
   return JSON.parse(await answer.text(), exact).replies.map(decoded)
 }
 

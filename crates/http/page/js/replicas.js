@@ -29,6 +29,14 @@ export function judge({ replicas, hints, r, plain_r, epoch }) {
   const away = has('away')
   const gone = replicas.find((replica) => replica.version === newest)?.state === 'tombstone'
   const one = behind.length === 1
+  const keepersFor = (/** @type {string[]} */ names) => [
+    ...new Set(hints.filter((hint) => names.includes(hint.for)).map((hint) => hint.on)),
+  ]
+  // A node counts its hints by their receiver, so they may be for other keys.
+  const pending = away.flatMap((name) => {
+    const keepers = keepersFor([name])
+    return keepers.length ? `Hints for ${name} wait on ${list(keepers)} until it returns.` : []
+  })
   const unknown = away.length
     ? `${list(away)} ${away.length === 1 ? 'is' : 'are'} unreachable, so ${away.length === 1 ? 'its version is' : 'their versions are'} unknown.`
     : ''
@@ -37,10 +45,10 @@ export function judge({ replicas, hints, r, plain_r, epoch }) {
     newest,
     gone,
     title,
-    why: `${why} ${unknown}`.trim(),
+    why: [why, unknown, ...pending].join(' ').trim(),
   })
   if (behind.length) {
-    const keepers = [...new Set(hints.filter((hint) => behind.includes(hint.for)).map((hint) => hint.on))]
+    const keepers = keepersFor(behind)
     const kept = keepers.length ? `hinted handoff from ${list(keepers)} or ` : ''
     const repair = `Without a read, ${kept}anti-entropy for epoch ${epoch} will repair ${one ? 'it' : 'them'}.`
     return say(

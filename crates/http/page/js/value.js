@@ -38,6 +38,9 @@ export const encode = (bytes) =>
     return /[\w.~-]/.test(c) ? c : `%${b.toString(16).padStart(2, '0').toUpperCase()}`
   }).join('')
 
+/** Whether a key can be the end of a path. Browsers take `.` and `..` for folders. @param {string} encoded */
+export const fitsInPath = (encoded) => !/^\.{0,2}$/.test(encoded)
+
 /** The text that these bytes are, or null. A part may end within a character. @param {Uint8Array} bytes */
 export function textOf(bytes, isPart = false) {
   try {

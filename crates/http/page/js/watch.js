@@ -33,6 +33,7 @@ export class Watch {
     this.stop()
     this.model = null
     this.error = ''
+    this.isForbidden = false
     this.history = new History()
     if (!session.refused) this.read()
   }
@@ -93,6 +94,7 @@ export class Watch {
   /** @param {any} document */
   take(document) {
     this.error = ''
+    this.isForbidden = false
     this.tries = 0
     this.model = model(document, this.history)
     this.tell()

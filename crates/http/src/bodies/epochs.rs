@@ -146,4 +146,7 @@ pub struct CopyingBody {
     /// The time for those at the rate so far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u64>,
+    /// Whether copying has paused, because the disk is near its reserve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
 }

@@ -6,12 +6,13 @@
 //!
 //! **Invariants**
 //!
-//! 1. Any status but 200 means that no command was run.
+//! 1. Any status but 200 means that this request has run no command.
 //! 2. A 200 has exactly one reply for each command. A command whose reply did not arrive, in time
 //!    or within the limits, gets an `UNKNOWN` error that says why.
 //! 3. The connection ends with the request. Commands that need it to last, or that would break the
 //!    pairing of commands and replies, are refused.
 
+mod repetitions;
 mod replies;
 mod words;
 
@@ -25,10 +26,11 @@ use mds_runtime::{Pipeline, PipelineOutput};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::repetitions::Repetitions;
 use super::access::Asker;
 use super::keyspace::Keyspace;
 use super::query::Query;
-use super::reply::{Handled, bad_request};
+use super::reply::{Handled, Refusal};
 use super::server::Peer;
 use super::{App, Shared, key, kv, limits, reply};
 
@@ -44,11 +46,6 @@ pub(super) async fn run(State(app): Shared, asker: Asker, request: Request) -> H
     let query = Query::strict(parts.uri.query(), &["db", "timeout_ms", "deletes"])?;
     let keyspace = Keyspace::of(&query)?.unwrap_or_default();
     let timeout_ms = query.number("timeout_ms", 1, limits::TIMEOUT_MS_MAX)?;
-    if parts.headers.contains_key(&kv::IDEMPOTENCY_KEY) {
-        return Err(bad_request(
-            "this route does not support Idempotency-Key: a retry runs the commands again",
-        ));
-    }
     let limit = ("request body", limits::COMMANDS_BYTES_MAX);
     let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
     let pattern = query.bytes("deletes");
@@ -56,6 +53,13 @@ pub(super) async fn run(State(app): Shared, asker: Asker, request: Request) -> H
     // The rules may have changed while the body was sent.
     let user = asker.now(&app);
     keyspace.admit(user.as_ref().unwrap_or(&asker.user))?;
+    if let Some(key) = parts.headers.get(&kv::IDEMPOTENCY_KEY)
+        && (app.repetitions).is_repeated(&asker.user.name, key.as_bytes())
+    {
+        let why = "the outcome is unknown: a request with this Idempotency-Key may have run the \
+                   commands already";
+        return Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, why));
+    }
     let peer = parts.extensions.get::<Peer>();
     let caller = Caller {
         peer: peer.map(|peer| peer.addr.to_string()).unwrap_or_default(),

@@ -99,7 +99,7 @@ impl TotalsBody {
 pub(super) struct Coverage {
     /// None: the node has not finished a count yet.
     pub(super) counted_at_ms: Option<u64>,
-    partitions: Vec<u16>,
+    pub(super) partitions: Vec<u16>,
     counting: Option<CountingBody>,
 }
 

@@ -1,9 +1,12 @@
 //! `GET /v1/disk`: keys and bytes by database, and each node's files and free space.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::Uri;
+use mds_health::Disk;
+use mds_health::plan::Usage;
 use mds_runtime::CountScope;
 use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_types::slot::partition_of;
@@ -13,6 +16,9 @@ use super::count::{CountBody, CountMode, Coverage, Sources, TotalsBody};
 use super::{Gathered, MissingBody, Parameters, Question, gather};
 use crate::reply::{self, Handled};
 use crate::{App, Shared, admin};
+
+/// Files that are larger than so many times their records are mostly overhead that does not grow.
+const DISK_RATIO_MAX: f64 = 1.5;
 
 /// What the cluster stores.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -157,6 +163,55 @@ pub(crate) async fn disk(State(app): Shared, uri: Uri) -> Handled {
     let parameters = Parameters::parse(&uri, &["count"], 0)?;
     let gathered = gather(&app, Question::Disk(parameters.count)).await;
     Ok(reply::ok(&merge(gathered, super::partition_count(&app))))
+}
+
+/// Asks all members now what they store, for the plan of a ring change.
+pub(crate) async fn usage(app: &Arc<App>, copy_bytes_per_s: u64) -> Usage {
+    let gathered = gather::<Report>(app, Question::Disk(CountMode::Now)).await;
+    let mut usage = Usage {
+        copy_bytes_per_s,
+        ..Usage::default()
+    };
+    let mut record_bytes = 0;
+    let mut file_bytes = 0;
+    for (
+        member,
+        Report {
+            coverage,
+            totals,
+            disk,
+        },
+    ) in gathered.answers
+    {
+        let mut sizes = BTreeMap::from_iter(coverage.partitions.iter().map(|number| (*number, 0)));
+        for (partition, _, totals) in totals {
+            *sizes.entry(partition).or_default() += totals.bytes + totals.tombstone_bytes;
+        }
+        let held_bytes: u64 = sizes.values().sum();
+        if held_bytes > 0 {
+            let backlog = disk.compaction.unwrap_or_default();
+            let stale_bytes = backlog.garbage_bytes + backlog.snapshot_bytes;
+            record_bytes += held_bytes;
+            file_bytes += disk.files.engine.saturating_sub(stale_bytes) + disk.files.wal;
+        }
+        // The replica that has missed the fewest writes is usually the largest.
+        for (partition, bytes) in sizes {
+            let largest = usage.partition_bytes.entry(partition).or_default();
+            *largest = bytes.max(*largest);
+        }
+        if let (Some(free_bytes), Some(total_bytes), Some(reserve_bytes)) =
+            (disk.free_bytes, disk.total_bytes, disk.reserve_bytes)
+        {
+            let disk = Disk {
+                free_bytes,
+                total_bytes,
+                reserve_bytes,
+            };
+            usage.disks.insert(member.id, disk);
+        }
+    }
+    usage.disk_ratio = (file_bytes as f64 / record_bytes.max(1) as f64).min(DISK_RATIO_MAX);
+    usage
 }
 
 fn merge(gathered: Gathered<Report>, partitions: u16) -> DiskBody {

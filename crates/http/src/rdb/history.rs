@@ -7,18 +7,24 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use mds_cluster::ClusterView;
+use mds_cluster::state::levels;
+use mds_cluster::{ClusterView, RingRequest};
 use mds_disk::atomic_file::sync_parent;
 use mds_runtime::NodeHandle;
-use mds_transfer::feed::{Divergence, Followed, History, Origin};
-use mds_transfer::{Error, Note};
+use mds_transfer::Note;
+use mds_transfer::feed::{History, Origin};
+use mds_types::RequestId;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
-use crate::{App, diagnostics};
+use crate::App;
 
 const FILE_NAME: &str = "redis-replica";
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct HistoryFile {
     path: PathBuf,
@@ -76,53 +82,26 @@ impl HistoryFile {
         }
     }
 
-    /// Why a replica must get no copy, by the histories of all nodes that answer.
-    ///
-    /// # Errors
-    /// No majority has answered.
-    pub(super) async fn divergence(
-        &self,
-        app: &Arc<App>,
-        followed: Followed<'_>,
-    ) -> Result<Option<Divergence>, Error> {
-        let view = app.database.view();
-        let here = origin_of(&view);
-        if !here.shares_cluster_with(followed.id) {
-            return Ok(self.get().await.divergence(here, followed));
-        }
-        let mut histories = Vec::new();
-        for (node, bytes) in diagnostics::replica_histories(app).await {
-            let origin = Origin::new(view.cluster, node, view.epoch);
-            histories.extend(History::decode(&bytes).map(|history| (origin, history)));
-        }
-        self.update(|own| {
-            for (_, other) in &histories {
-                own.learn(here, *other);
-            }
-        })
-        .await;
-        let has_majority = 2 * histories.len() > view.members.len();
-        match self.get().await.divergence(here, followed) {
-            Some(refusal) if refusal != Divergence::NoWitness => Ok(Some(refusal)),
-            _ if !has_majority => {
-                let why = "too few nodes answer to tell whether the replica has the last copy";
-                Err(Error::Unavailable(why.to_owned()))
-            }
-            Some(_) => Ok(History::ask_origin(histories, followed)),
-            None => Ok(None),
-        }
-    }
-
-    /// Records the loads that replace a database, until the node stops.
-    pub(super) async fn record_replacements(self: Arc<Self>, mut node: NodeHandle) {
+    /// Hands each load that replaces a database to Raft, until the node stops. The file keeps it
+    /// meanwhile, which below feature level 16 is until the upgrade has ended.
+    pub(super) async fn record_replacements(self: Arc<Self>, app: Arc<App>, mut node: NodeHandle) {
         loop {
             let view = node.view();
+            let here = origin_of(&view);
             if let Some(load) = &view.load
                 && load.databases != 0
                 && Note::is_replacing(&load.note)
             {
-                self.update(|history| history.on_replacement(origin_of(&view)))
-                    .await;
+                self.update(|history| history.on_replacement(here)).await;
+            }
+            let epoch = self.get().await.last_replacement(here);
+            if view.level >= levels::SAFE_DEFAULTS && epoch > view.redis_replicas.last_replacement {
+                let request = RingRequest::NoteReplacement(epoch);
+                if let Err(error) = app.database.change_ring(RequestId(0), request).await {
+                    tracing::debug!(%error, "cannot note a replacement in Raft yet");
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
             }
             if !node.view_changed().await {
                 return;

@@ -14,11 +14,10 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mds_node::front::{LinkEvent, LinkReport, RdbOptions, RdbRequest};
+use mds_node::front::{LinkEvent, LinkReport, RdbOptions};
 use mds_node::wire::ReplicaLink;
 use mds_runtime::RdbCall;
-use mds_transfer::feed::{Abilities, Feed, Followed, PING, Progress, SILENCE_MS_MAX, Written};
-use mds_transfer::handover::PROMOTION_COMMANDS;
+use mds_transfer::feed::{Abilities, Feed, PING, Progress, SILENCE_MS_MAX, Written};
 use mds_transfer::rdb::{Layout, Streamed, Writer};
 use mds_transfer::{Destination, Error, Result};
 use mds_types::database::DATABASE_COUNT;
@@ -27,6 +26,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use super::admission::{admit, note_link};
 use super::history::{HistoryFile, origin_of};
 use super::snapshots::{NodeSnapshots, stopped};
 use super::spool::{Spool, spare_disk_bytes};
@@ -86,37 +86,6 @@ struct State {
     may_lack_modules: bool,
 }
 
-/// Refuses a replica whose data must stay, or which has just failed to load a copy.
-async fn admit(
-    app: &Arc<App>,
-    history: &HistoryFile,
-    request: &RdbRequest,
-    replica: &str,
-) -> Result<()> {
-    let followed = request.former_stream.as_ref().map(|stream| Followed {
-        id: &stream.id,
-        offset: stream.offset,
-        has_witness: stream.has_witness,
-    });
-    if let Some(followed) = followed
-        && let Some(divergence) = history.divergence(app, followed).await?
-    {
-        let why = format!(
-            "the replica may have the last copy of its data, because {divergence}. To keep that \
-             data, stop its Sentinels, and send it {}. To discard it, send it REPLICAOF NO ONE, \
-             and then REPLICAOF again",
-            PROMOTION_COMMANDS.join("; ")
-        );
-        app.replica_link.on_refusal(replica, &why);
-        return Err(Error::Refused(why));
-    }
-    if app.replica_link.must_pause(replica) {
-        let why = "the replica has not loaded its last copy, and gets the next after a pause";
-        return Err(Error::Unavailable(why.to_owned()));
-    }
-    Ok(())
-}
-
 /// Serves a replica until it goes, or until it needs another copy.
 pub(super) async fn serve(
     app: Arc<App>,
@@ -128,7 +97,8 @@ pub(super) async fn serve(
     let mut described = call.request.link.clone().unwrap_or_default();
     let replica = format!("{}:{}", described.host, described.port);
     let may_lack_modules = app.replica_link.is_doubted(&replica);
-    if let Err(error) = admit(&app, &history, &call.request, &replica).await {
+    let view = app.database.view();
+    if let Err(error) = admit(&app, &view, history.get().await, &call.request, &replica).await {
         if may_lack_modules {
             app.replica_link.doubt(replica);
         }
@@ -137,7 +107,7 @@ pub(super) async fn serve(
     if let Some(stream) = &call.request.former_stream {
         history.update(|history| history.keep(&stream.id)).await;
     }
-    described.id = origin_of(&app.database.view()).replication_id(&described.id);
+    described.id = origin_of(&view).replication_id(&described.id);
     described.offset = described.offset.max(history.get().await.next_offset());
     tracing::info!(replica, "sending a full copy to a Redis replica");
     let link = Link {
@@ -157,7 +127,12 @@ pub(super) async fn serve(
         described,
         has_news: Notify::new(),
     };
-    let ended = link.run(options, call.events).await;
+    let noted = note_link(&link.app, &replica, view.epoch);
+    let ended = tokio::select! {
+            biased;
+        never = noted, if options.is_server() => match never {},
+        ended = link.run(options, call.events) => ended,
+    };
     let is_online = link.state().progress.silence_ms(0).is_some();
     let why = match &ended {
         _ if link.pieces.is_closed() && is_online => None,

@@ -1,15 +1,15 @@
-//! Answers `SYNC` and `PSYNC` on the single-Redis port.
+//! Answers `SYNC` and `PSYNC` on the single-Redis port, and fills the file of `SAVE`.
 //!
-//! Both begin with an RDB file of a snapshot. It is never stored: a thread reads the snapshot once
-//! to measure the file, and again to send it. The reply is that of a Redis master: empty lines
-//! while the client waits, and an error or `$LENGTH` and the bytes.
+//! The first two begin with an RDB file of a snapshot. It is never stored: a thread reads the
+//! snapshot once to measure the file, and again to send it. The reply is that of a Redis master:
+//! empty lines while the client waits, and an error or `$LENGTH` and the bytes.
 //!
 //! | Module | Content |
 //! |---|---|
 //! | `snapshots.rs` | this node's snapshots, for a thread that may block |
 //! | `file.rs` | sending the file |
 //! | `link.rs`, `spool.rs` | the stream that follows the file, for a replica |
-//! | `history.rs` | the file that tells which replicas may get a copy |
+//! | `admission.rs`, `history.rs`, `emptiness.rs` | which replicas may get a copy |
 //! | `status.rs` | that link in health and metrics |
 //!
 //! **Invariants**
@@ -17,6 +17,8 @@
 //! 1. A node makes or sends one file at a time for `SYNC`.
 //! 2. The work ends, and its snapshots are released, when the client has gone.
 
+mod admission;
+mod emptiness;
 mod file;
 mod history;
 mod link;
@@ -34,13 +36,14 @@ use mds_runtime::{NodeHandle, RdbCall};
 use mds_transfer::cut::{Cut, Cuts, Wanted};
 use mds_transfer::export::{Export, check_open};
 use mds_transfer::rdb::{Dialect, Layout, Streamed, Writer};
-use mds_transfer::{Error, Mapping, Pinned, Result, Sink};
+use mds_transfer::{Error, Mapping, Pinned, Result, Sink, Storage};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_blocking;
 
 use self::history::HistoryFile;
 pub(crate) use self::history::own_history;
 use self::snapshots::{NodeSnapshots, stopped};
+pub use self::spool::disk_reserve_bytes;
 use super::App;
 
 const PIECE_BYTES: usize = 64 * 1024;
@@ -56,7 +59,7 @@ pub async fn serve(app: Arc<App>, node: NodeHandle, data_dir: PathBuf) {
     };
     let open = || Arc::new(HistoryFile::open(&data_dir));
     let history = app.replica_link.history.get_or_init(open).clone();
-    tokio::spawn(history.clone().record_replacements(node));
+    tokio::spawn(history.clone().record_replacements(app.clone(), node));
     tokio::spawn(status::watch_servers(app.clone()));
     let turn = Arc::new(Semaphore::new(1));
     while let Some(call) = calls.recv().await {
@@ -79,6 +82,38 @@ pub async fn serve(app: Arc<App>, node: NodeHandle, data_dir: PathBuf) {
     }
 }
 
+/// Writes a snapshot of the databases. `work` runs on a thread, and gets a function that fills a
+/// file. That function fails soon after this future is dropped.
+///
+/// # Errors
+/// Those of `work`, or the node has no cluster.
+pub async fn write_file<F: Storage>(
+    app: Arc<App>,
+    work: impl FnOnce(&dyn Fn(F) -> Result<()>) -> Result<()> + Send + 'static,
+) -> Result<()> {
+    let (caller, _is_waiting) = mpsc::channel(1);
+    let snapshots = NodeSnapshots::new(app, &caller)?;
+    let fill = move |file| {
+        let cut = snapshots.take(&Wanted::default())?;
+        let mut writer = Writer::new(file, Dialect::Redis);
+        warn_of(export(
+            &snapshots,
+            &cut,
+            RdbOptions::default(),
+            &mut writer,
+        )?);
+        writer.finish().map(drop)
+    };
+    let written = spawn_blocking(move || work(&fill)).await;
+    written.map_err(|_| stopped())?
+}
+
+fn warn_of(indexes_left_out: Vec<String>) {
+    for index in indexes_left_out {
+        tracing::warn!(index, "an RDB file cannot hold the definition of an index");
+    }
+}
+
 /// An error means that nothing of the file was sent.
 async fn send_export(app: Arc<App>, call: &RdbCall) -> Result<()> {
     let snapshots = NodeSnapshots::new(app, &call.pieces)?;
@@ -86,9 +121,7 @@ async fn send_export(app: Arc<App>, call: &RdbCall) -> Result<()> {
     let measured = file::measure(&call.pieces, move || {
         let cut = snapshots.take(&Wanted::default())?;
         let mut writer = Writer::new(Layout::default(), Dialect::Redis);
-        for index in export(&snapshots, &cut, options, &mut writer)? {
-            tracing::warn!(index, "an RDB file cannot hold the definition of an index");
-        }
+        warn_of(export(&snapshots, &cut, options, &mut writer)?);
         Ok((snapshots, cut, Layout::of(writer)?))
     });
     let (snapshots, cut, layout) = measured.await?;

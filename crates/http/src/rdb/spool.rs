@@ -18,15 +18,25 @@ const BYTES_IN_MEMORY_MAX: usize = 8 * 1024 * 1024;
 const NO_ROOM: &str = "this node has no disk space for a large transaction, so the replica needs a \
     new copy";
 
-/// The free space above the reserve. It is unlimited on a node that does not measure its disk.
-pub(super) fn spare_disk_bytes(app: &App) -> u64 {
+fn gauge(app: &App, name: &str) -> Option<u64> {
     let samples = app.database.samples();
-    let gauge = |name| match samples.iter().find(|sample| sample.name == name)?.reading {
+    match samples.iter().find(|sample| sample.name == name)?.reading {
         Reading::Gauge(bytes) => Some(bytes as u64),
         _ => None,
-    };
-    let disk = gauge("disk_free_bytes").zip(gauge("disk_reserve_bytes"));
-    disk.map_or(u64::MAX, |(free, reserve)| free.saturating_sub(reserve))
+    }
+}
+
+/// The free space below which the node refuses new data.
+pub fn disk_reserve_bytes(app: &App) -> u64 {
+    gauge(app, "disk_reserve_bytes").unwrap_or(0)
+}
+
+/// The free space above the reserve. It is unlimited on a node that does not measure its disk.
+pub(super) fn spare_disk_bytes(app: &App) -> u64 {
+    let free = gauge(app, "disk_free_bytes");
+    free.map_or(u64::MAX, |free| {
+        free.saturating_sub(disk_reserve_bytes(app))
+    })
 }
 
 pub(super) struct Spool<F> {

@@ -330,3 +330,107 @@ fn a_load_balancer_can_tell_a_planned_stop_from_a_failure() {
         assert_eq!(served.get("/ready?stopping=404").status, asked);
     }
 }
+
+#[test]
+fn lost_nodes_that_have_spares_are_replaced_together() {
+    let served = Served::new();
+    let mut view = super::fake::three_members();
+    for number in [2, 3] {
+        let mut spare = view.members[&NodeId(number)].clone();
+        spare.stage = mds_cluster::MemberStage::Waiting;
+        spare.info.name = format!("spare-{number}");
+        let mut peer = view.peers[&NodeId(number)].clone();
+        peer.alive = true;
+        peer.info = spare.info.clone();
+        view.members.insert(NodeId(number + 10), spare);
+        view.peers.insert(NodeId(number + 10), peer);
+        view.peers.get_mut(&NodeId(number)).unwrap().alive = false;
+    }
+    served.database.set_view(view);
+    let replace = |nodes: Value, with: Value| {
+        let body = json!({"action": "replace", "nodes": nodes, "with": with, "request": "1"});
+        served.call("POST", "/v1/transition", &[], body.to_string().as_bytes())
+    };
+    let refused = replace(json!(["node-2"]), json!("spare-2"));
+    let [two, three, twelve, thirteen] = [2, 3, 12, 13].map(NodeId);
+    let advice = format!("mydatastore replace {two} {three} --with {twelve} --with {thirteen}");
+    assert_eq!(refused.status, 409);
+    assert!(
+        refused.json().to_string().contains(&advice),
+        "{}",
+        refused.json()
+    );
+    assert_eq!(
+        replace(json!(["node-2", "node-3"]), json!("spare-2")).status,
+        400
+    );
+    assert_eq!(
+        replace(json!(["node-2", "node-3"]), json!(["spare-2", "spare-3"])).status,
+        200
+    );
+    let expected = RingRequest::Change(mds_cluster::RingChange {
+        join: [twelve, thirteen].into(),
+        remove_dead: [two, three].into(),
+        ..mds_cluster::RingChange::default()
+    });
+    assert_eq!(served.database.ring_asked(), [(RequestId(1), expected)]);
+}
+
+#[test]
+fn a_change_is_planned_by_zone_and_refused_if_its_plan_is() {
+    let served = Served::new();
+    let mut view = super::fake::three_members();
+    view.level = mds_types::FeatureLevel::KNOWN;
+    for member in &mut std::sync::Arc::make_mut(&mut view.topology).members {
+        member.zone = "old".to_owned();
+        member.weight = 200;
+    }
+    let rings = std::sync::Arc::make_mut(&mut view.rings);
+    rings.current.topology = view.topology.clone();
+    rings.current.config = view.config.clone().unwrap();
+    let mut spare = view.members[&NodeId(3)].clone();
+    spare.stage = mds_cluster::MemberStage::Waiting;
+    spare.info.name = "spare".to_owned();
+    spare.info.zone = "new".to_owned();
+    spare.info.weight = 100;
+    let mut peer = view.peers[&NodeId(3)].clone();
+    peer.alive = true;
+    peer.info = spare.info.clone();
+    view.members.insert(NodeId(4), spare);
+    view.peers.insert(NodeId(4), peer);
+    let version = view.topology.version.0;
+    served.database.set_view(view);
+    let post = |path, body: &Value| served.call("POST", path, &[], body.to_string().as_bytes());
+    let mut body = json!({"action": "change", "join": ["zone:new"], "request": "1"});
+    let plan = post("/v1/plan", &body).json();
+    assert_eq!(plan["copied"]["partitions"], 16, "{plan}");
+    assert_eq!(plan["refusals"][0]["kind"], "uneven");
+    let refused = post("/v1/transition", &body);
+    assert_eq!(refused.status, 409);
+    assert!(refused.json().to_string().contains("--allow-uneven"));
+    assert_eq!(served.database.ring_asked(), []);
+
+    body["allow_uneven"] = true.into();
+    let command = format!("mydatastore plan --join spare --apply {version} --wait --allow-uneven");
+    assert_eq!(post("/v1/plan", &body).json()["command"], command);
+    assert_eq!(post("/v1/transition", &body).status, 200);
+    body["ring_version"] = (version + 1).into();
+    assert_eq!(post("/v1/plan", &body).status, 409);
+    body["join"] = json!(["zone:nwe"]);
+    assert!(post("/v1/plan", &body).json().to_string().contains("[new]"));
+}
+
+#[test]
+fn a_finished_replacement_can_be_repeated_although_its_node_is_gone() {
+    let served = Served::new();
+    let mut view = super::fake::three_members();
+    view.transition.requests = vec![(RequestId(1), mds_cluster::RequestFate::Finished)];
+    served.database.set_view(view);
+    for (request, status) in [("1", 200), ("2", 400)] {
+        let body = json!({"action": "replace", "nodes": ["gone"], "with": "node-3",
+            "request": request});
+        let answer = served.call("POST", "/v1/transition", &[], body.to_string().as_bytes());
+        assert_eq!(answer.status, status);
+    }
+    assert_eq!(served.database.ring_asked(), []);
+}

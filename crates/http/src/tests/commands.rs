@@ -20,6 +20,17 @@ fn words_are_text_integers_or_any_bytes() {
 }
 
 #[test]
+fn a_repeated_idempotency_key_runs_nothing() {
+    let served = Served::new();
+    let push = json!([["RPUSH", "jobs", "job"]]);
+    for (key, status) in [("first", 200), ("second", 200), ("first", 504)] {
+        let answer = run(&served, "", &[("Idempotency-Key", key)], &push);
+        assert_eq!(answer.status, status, "{}", answer.text());
+    }
+    assert_eq!(served.database.callers().len(), 2);
+}
+
+#[test]
 fn a_request_that_cannot_run_as_a_whole_runs_nothing() {
     let served = Served::new();
     let set = json!(["SET", "a", "1"]);

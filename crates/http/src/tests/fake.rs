@@ -381,6 +381,7 @@ impl Database for FakeDatabase {
                 ErrandDone::Changed
             }
             Errand::DrawPassword { .. } => ErrandDone::Drawn("4".to_owned()),
+            Errand::Save { .. } | Errand::RemoveBounds(_) => ErrandDone::Changed,
         };
         let view = Arc::make_mut(&mut state.view);
         view.access = Arc::new(access);

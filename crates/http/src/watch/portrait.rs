@@ -149,6 +149,7 @@ fn own_report(app: &App) -> Report {
         settings: settings.collect(),
         backup: app.expected_backup().map(str::to_owned),
         redis_replica: app.replica_link.shown(),
+        replicas_min: Some(app.settings.replicas_min).filter(|count| *count > 0),
         redis_sentinels: servers.sentinels,
         refused_replicas: servers.refused_replicas,
         compaction: app.compaction.shown().unwrap_or_default(),

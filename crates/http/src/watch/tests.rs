@@ -254,6 +254,7 @@ fn large(nodes: u64, is_changing: bool) -> ClusterView {
                     region: String::new(),
                     zone: format!("zone-{}", node % 5),
                     weight: 100,
+                    placed_as: None,
                 })
                 .collect(),
         }),

@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn long_names_are_cut_and_still_told_apart() {
         let mut sampler = HotKeySampler::new(4);
-        for last in [b'a', b'b'] {
+        for last in *b"ab" {
             read(
                 &mut sampler,
                 0,

@@ -5,13 +5,16 @@
 //! *evictor*, which deletes keys while the database is above its limit. These are ordinary
 //! deletions, so the replicas agree and epochs can be verified.
 //!
+//! A database with a cap (`noeviction`) has no evictor. Its sequencer refuses writes that add data
+//! while its own replica is above the cap.
+//!
 //! **Invariants**
 //!
 //! 1. No key is evicted from a database without a limit. A node that was away may know a limit that
 //!    has been removed, so it evicts only after it has been in contact with the leader for a while.
 //! 2. A key that was written after it was chosen stays ([`Eviction`]).
-//! 3. No write is refused because of a limit: the database exceeds it for a moment. If clients
-//!    write faster than the evictor deletes, backpressure delays their replies.
+//! 3. No write is refused because of a limit that evicts: the database exceeds it for a moment. If
+//!    clients write faster than the evictor deletes, backpressure delays their replies.
 //! 4. Memory is bounded by the node's budget. The budget affects which keys are evicted, but never
 //!    how many.
 //! 5. A replica evicts, and reports a size, only if it is [complete](completeness). The others know
@@ -30,6 +33,7 @@ mod size;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_cluster::ClusterView;
 use mds_commands::{Eviction, Reply};
 use mds_dynamo::net::links::Links;
 use mds_dynamo::rings::RingMap;
@@ -144,6 +148,12 @@ impl Evictor {
         database.cache.bytes().filter(|_| !database.has_gap)
     }
 
+    /// Whether a database has a cap, and this replica holds more. One with a gap may be mistaken.
+    pub(crate) fn is_over_cap(&self, view: &ClusterView, database: u8) -> bool {
+        let bytes = || self.databases.get(&database)?.cache.bytes();
+        (view.size_caps.get(&database)).is_some_and(|cap| bytes() > Some(*cap))
+    }
+
     /// The databases with a limit in which this replica has a gap, one bit for each.
     pub(crate) fn gaps(&self) -> u32 {
         let with_gap = self.databases.iter().filter(|(_, state)| state.has_gap);
@@ -248,12 +258,15 @@ impl Evictor {
         let entry_of = |number| Some(cx.ledger?.partition(cx.partition_of(&prefix(number))));
         let is_wanted = |number: &u8| {
             let replicas = cx.rings.write_replicas(cx.partition_of(&prefix(*number)));
-            cx.view.bounds.contains_key(number)
+            cx.view.limit_or_cap_of(*number).is_some()
                 && replicas.nodes().contains(&cx.view.me)
                 && entry_of(*number).is_some_and(|it| it.state == PartitionState::Held)
         };
         let mut has_changed = false;
-        let policy_of = |number: u8| Some(cx.view.limit_of(number)?.1);
+        let policy_of = |number: u8| match cx.view.limit_or_cap_of(number)?.1 {
+            EvictionPolicy::NoEviction => Some(EvictionPolicy::AllKeys),
+            policy => Some(policy),
+        };
         let is_obsolete = |number: &u8, database: &mut Database| {
             !is_wanted(number) || policy_of(*number) != Some(database.cache.policy())
         };
@@ -261,13 +274,16 @@ impl Evictor {
             self.dropped = database.cache.into_pool();
             has_changed = true;
         }
-        let wanted = cx.view.bounds.keys().copied().filter(is_wanted);
+        let limited = cx.view.bounds.keys().chain(cx.view.size_caps.keys());
+        let wanted = limited.copied().filter(is_wanted);
         for (number, policy) in wanted.filter_map(|number| Some((number, policy_of(number)?))) {
             let acceptor = cx.sequencers.acceptor(number);
             let settled = entry_of(number).map(|entry| entry.settled);
             let has_gap = cx.sequencers.is_catching_up(number)
                 || settled.is_some_and(|settled| has_missed_batches(acceptor, settled));
-            let is_mine = !has_gap && cx.evictor(number) == Some(cx.view.me);
+            let is_mine = !has_gap
+                && cx.view.bounds.contains_key(&number)
+                && cx.evictor(number) == Some(cx.view.me);
             let it = self.databases.entry(number).or_insert_with(|| {
                 has_changed = true;
                 let mut database = Database::new(number, policy, self.last_id + 1, is_mine);
@@ -356,7 +372,7 @@ impl Evictor {
     /// Asks the store for the page that a cache needs next, if any.
     fn read(&mut self, cx: &mut Context<'_>, number: u8) {
         let it = self.databases.get_mut(&number);
-        let (Some(it), Some(bytes_max)) = (it, cx.view.bounds.get(&number)) else {
+        let (Some(it), Some((bytes_max, _))) = (it, cx.view.limit_or_cap_of(number)) else {
             return;
         };
         let is_nearly_full = it.cache.bytes() >= Some(bytes_max - bytes_max / FREE_PARTS);

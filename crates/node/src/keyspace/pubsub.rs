@@ -63,6 +63,8 @@ pub(crate) struct PubSub {
     paused_until_ns: u64,
     /// A client or a sequencer waits until the links have room for its messages.
     pub(crate) is_room_awaited: bool,
+    /// How often the front-end has been given messages.
+    pub(crate) deliveries: u64,
 }
 
 /// Whether the cluster has acknowledged this start of the node.
@@ -115,6 +117,7 @@ impl PubSub {
         links: &mut Links,
         message: Publish,
     ) -> bool {
+        self.deliveries += 1;
         let is_first = self.inbox.released.is_empty();
         self.publish(node, links, message, None);
         is_first && !self.inbox.has_gap && self.inbox.released.pop().is_some()
@@ -262,13 +265,14 @@ impl PubSub {
             driver.report_lost_messages();
         }
         if !self.inbox.released.is_empty() {
+            self.deliveries += 1;
             driver.publish(std::mem::take(&mut self.inbox.released));
         }
-        for (from, news) in self.news.drain(..) {
-            driver.hear(from, news);
-        }
-        for message in driver.take_news().into_iter().map(Message::News) {
-            self.in_sync.retain(|peer| links.tell(*peer, &message));
+        for news in driver.take_news() {
+            let to = news.to.map(NodeId);
+            let message = Message::News(news);
+            let is_passed_over = |peer: &NodeId| to.is_some_and(|to| to != *peer);
+            (self.in_sync).retain(|peer| is_passed_over(peer) || links.tell(*peer, &message));
         }
         // A new link may not be usable yet. A tick then finds that the peer is not in sync.
         self.to_resync.retain(|peer| links.is_usable(*peer));

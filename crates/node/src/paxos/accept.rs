@@ -16,7 +16,7 @@ use super::decide::{MULTI_KEY_BYTES_MAX, too_large};
 use super::evaluate::{Evaluation, Replies, is_page};
 use super::local_writes::{Answers, LocalWrites};
 use super::round::{Phase, Round};
-use super::{Attempt, Context, Operation, Output, Proposer};
+use super::{Attempt, Caller, Context, Operation, Output, Proposer};
 use crate::api::RequestError;
 use crate::memory::LARGE_BYTES;
 use crate::wire::{BallotAction, Status};
@@ -283,6 +283,14 @@ impl Proposer {
         *cx.pending_bytes += bytes;
         let is_multi_key = round.keys.len() > 1;
         let mut origin = None;
+        // Few keys return after their expiry or eviction, and they would push other results out.
+        let mut callers = round
+            .commands
+            .iter()
+            .map(|command| command.submission.caller);
+        let is_cleanup =
+            callers.all(|caller| matches!(caller, Caller::Gc(_) | Caller::Eviction(_)));
+        let is_cleaned_up = |record: &Record| is_cleanup && record.value().is_none();
         if is_multi_key {
             // A load writes most keys once, and would push all other results out.
             let mut operations = round.commands.iter().map(|it| &it.submission.operation);
@@ -291,6 +299,7 @@ impl Proposer {
             for record in &records {
                 match is_page(&record.key) {
                     true => self.evaluator.cache_page(record),
+                    false if is_cleaned_up(record) => self.recent.forget(&record.key),
                     false if is_load && !is_in_pages(&record.body) => {}
                     false => self.recent.keep(record.clone(), round.ring, None),
                 }
@@ -300,6 +309,8 @@ impl Proposer {
             if !only_read.is_empty() {
                 round.notify(cx, only_read, version, BallotAction::Abort);
             }
+        } else if is_cleaned_up(&records[0]) {
+            self.recent.forget(&records[0].key);
         } else {
             origin = sole_origin(&round.commands, cx.links);
             let node = origin.map(|(_, node)| node);

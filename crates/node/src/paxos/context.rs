@@ -94,7 +94,7 @@ impl Context<'_> {
 
     /// A write may have been committed by a node that failed before it could publish for it.
     pub(crate) fn note_recovered_write(&mut self, program: Option<&Program>) {
-        if self.events.is_any() || program.is_some_and(Program::has_scripts) {
+        if self.events.is_any() || program.is_some_and(Program::may_publish) {
             let node = (self.now.mono_ns, self.view);
             self.pubsub.note_loss(node, self.links);
         }

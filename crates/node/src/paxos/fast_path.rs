@@ -59,6 +59,13 @@ pub(super) struct RecentResults {
     generation_bytes_max: usize,
 }
 
+impl Proposer {
+    #[cfg(test)]
+    pub(crate) fn recent_results(&self) -> usize {
+        self.recent.young.len() + self.recent.old.len()
+    }
+}
+
 impl RecentResults {
     pub(super) fn new(generation_bytes_max: usize) -> RecentResults {
         RecentResults {
@@ -168,7 +175,7 @@ impl RecentResults {
         }
     }
 
-    /// Another node has written the key.
+    /// Another node has written the key, or its result is not worth keeping.
     pub(super) fn forget(&mut self, key: &[u8]) {
         if !self.young.is_empty() || !self.old.is_empty() {
             self.remove(key);

@@ -373,6 +373,7 @@ pub(crate) fn completion_of(reply: ForwardReply) -> Option<Completion> {
             None => Err(RequestError::Undecided),
         },
         ForwardReply::UNKNOWN => Err(RequestError::Undecided),
+        Status::Overloaded if reply.is_over_cap => Err(RequestError::OverCap),
         Status::Overloaded if reply.is_disk_full => Err(RequestError::DiskFull),
         Status::Overloaded if reply.is_out_of_memory => Err(RequestError::OutOfMemory),
         Status::Overloaded => Err(RequestError::Overloaded(
@@ -423,6 +424,10 @@ pub(crate) fn forward_reply(
         Err(RequestError::Overloaded(_)) => of_status(Status::Overloaded),
         Err(RequestError::OutOfMemory) => ForwardReply {
             is_out_of_memory: true,
+            ..of_status(Status::Overloaded)
+        },
+        Err(RequestError::OverCap) => ForwardReply {
+            is_over_cap: true,
             ..of_status(Status::Overloaded)
         },
         Err(RequestError::DiskFull) => ForwardReply {

@@ -59,6 +59,8 @@ pub(crate) struct Command {
     pub is_read_command: bool,
     /// See [`RequestOptions::has_ttl`](crate::api::RequestOptions::has_ttl).
     pub has_ttl: bool,
+    /// See [`RequestOptions::allows_stale`](crate::api::RequestOptions::allows_stale).
+    pub allows_stale: bool,
     /// See [`RequestOptions::connection`](crate::api::RequestOptions::connection).
     pub connection: u64,
 }
@@ -110,6 +112,7 @@ impl Command {
             is_pipelined: false,
             is_read_command: false,
             has_ttl: false,
+            allows_stale: false,
             connection: 0,
         }
     }
@@ -239,6 +242,7 @@ impl Command {
             is_pipelined: message.is_pipelined,
             is_read_command: message.is_read_command,
             has_ttl: message.has_ttl,
+            allows_stale: false,
             connection: message.connection,
         })
     }

@@ -23,8 +23,13 @@ const STAMP_LEAD_MS_MAX: u64 = 10_000;
 /// Whether a record had expired before the first batch. Some replicas may have dropped it on their
 /// own, so none counts it as a key. Otherwise the count would depend on which is the sequencer.
 pub(crate) fn has_expired_before(legacy_stamp: Hlc, record: &Record) -> bool {
-    let by_ms = (legacy_stamp.physical_us() / 1_000).saturating_sub(STAMP_LEAD_MS_MAX);
+    let by_ms = expired_before_ms(legacy_stamp);
     record.version.hlc <= legacy_stamp && record.expires_at_ms.is_some_and(|at_ms| at_ms < by_ms)
+}
+
+/// A time that had passed on all clocks at the first batch, in milliseconds since 1970.
+pub(crate) fn expired_before_ms(legacy_stamp: Hlc) -> u64 {
+    (legacy_stamp.physical_us() / 1_000).saturating_sub(STAMP_LEAD_MS_MAX)
 }
 
 /// What the replicas that have promised a ballot hold from before the first batch.

@@ -23,7 +23,7 @@ use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_types::database::prefix;
-use mds_types::{NodeId, Version, planted};
+use mds_types::{Hlc, NodeId, Version, planted};
 
 use super::command::{Action, Answer, Command, Origin};
 use super::limits::COUNTED_BYTES_MAX;
@@ -484,6 +484,10 @@ impl Forwarder {
         if let Some(request) = slot.and_then(Option::take) {
             cx.release(request.bytes.min(COUNTED_BYTES_MAX));
             cx.mailbox.unanswered -= 1;
+            if request.command.allows_stale {
+                let seen = answer.as_ref().map_or(Hlc(0), |done| done.version.hlc);
+                cx.output(Output::ReadElsewhere(seen));
+            }
             cx.output(Output::Answer(request.origin, answer));
         }
         while self.requests.pop_front_if(|it| it.is_none()).is_some() {

@@ -17,7 +17,7 @@ use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 
 use super::command::{Answer, Command, Origin, answer_from_wire, answer_to_wire};
 use super::run::Run;
-use crate::api::RequestError;
+use crate::api::{RequestError, ScriptSettings};
 use crate::memory::Pressure;
 use crate::paxos::{Caller, Context};
 use crate::store_io::ReplyTo;
@@ -74,6 +74,8 @@ pub(super) enum RoleMessage {
 
 /// What the core does after a call into a role.
 pub(super) enum Output {
+    /// The sequencer has ended a command that could have been read here, with this timestamp.
+    ReadElsewhere(Hlc),
     /// A command of this node has ended.
     Answer(Origin, Answer),
     /// This replica is about to store a batch.
@@ -133,6 +135,9 @@ pub(super) struct Scope<'a> {
     pub mailbox: &'a mut Mailbox,
     pub ledger: Option<&'a Ledger>,
     pub pages: &'a PageCache,
+    pub scripts: &'a ScriptSettings,
+    /// The database holds more than its size cap.
+    pub is_over_cap: bool,
 }
 
 impl<'a> Deref for Scope<'a> {

@@ -21,7 +21,9 @@
 //!   missed batches, it has to [`catch_up`] from the [`backlog`] of another replica, and the
 //!   sequencer counts it as [`lagging`].
 //!
-//! They talk through the [`mailbox`], on this node as between nodes. [`requests`] and
+//! Reads that may be stale pass the sequencer by, and run on this node's [`own_copy`].
+//!
+//! The roles talk through the [`mailbox`], on this node as between nodes. [`requests`] and
 //! [`pipelines`] turn the requests of clients into commands, and [`wiring`] connects the roles to
 //! the rest of the core.
 //!
@@ -50,6 +52,7 @@ mod limits;
 mod locality;
 mod mailbox;
 mod overlay;
+mod own_copy;
 mod pipelines;
 mod placement;
 mod read_only;
@@ -76,6 +79,7 @@ use mds_storage::store::{Acceptors, Ledger};
 use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
 use mds_types::{Epoch, NodeId, TopologyVersion, Version};
 
+use crate::api::ScriptSettings;
 use crate::store_io::ReplyTo;
 use crate::wire::SequenceRequest;
 
@@ -107,11 +111,13 @@ pub(crate) struct Sequencers {
     gaps: usize,
     /// The store knows that databases are written only by batches.
     store_expects_batches: bool,
+    pub(crate) scripts: ScriptSettings,
 }
 
 #[derive(Default)]
 struct Database {
     forwarder: Forwarder,
+    own_copy: own_copy::OwnCopy,
     term: Option<Box<Term>>,
     /// The oldest run that an ended term has left on the worker thread.
     abandoned: Option<RunWatch>,
@@ -134,6 +140,7 @@ impl Default for Sequencers {
             wanted_epoch: (Epoch(0), None),
             gaps: 0,
             store_expects_batches: false,
+            scripts: ScriptSettings::default(),
         }
     }
 }
@@ -382,6 +389,7 @@ impl Database {
     }
 
     fn tick(&mut self, cx: &mut Scope<'_>) {
+        self.own_copy.tick(cx, &mut self.forwarder);
         self.forwarder.tick(cx);
         match self.replica.is_forgotten() {
             true => self.recovery.tick(cx),

@@ -95,6 +95,7 @@ impl Layers {
             };
             let submitted = command_of(pipelined).and_then(|mut command| {
                 command.connection = options.connection;
+                command.allows_stale = options.allows_stale;
                 let mut keys = command.keys.iter();
                 let refusal = keys.find_map(|key| refusal_of_key(&core.view, key, None));
                 self.admit(core, now, refusal, None)?;

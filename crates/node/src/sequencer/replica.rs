@@ -124,7 +124,7 @@ impl Replica {
     /// The node that is probably the sequencer.
     pub(super) fn holder(&self) -> Option<NodeId> {
         let successor = self.successor.filter(|(ballot, _)| *ballot >= self.seen);
-        let seen = Some(self.seen.node).filter(|_| self.is_fenced());
+        let seen = self.is_fenced().then_some(self.seen.node);
         successor.map(|(_, node)| node).or(seen)
     }
 
@@ -137,7 +137,7 @@ impl Replica {
         self.seen > Version::default()
     }
 
-    fn is_complete(&self, cx: &Scope<'_>) -> bool {
+    pub(super) fn is_complete(&self, cx: &Scope<'_>) -> bool {
         !self.catch_up.is_active()
             && cx.ledger_entry().is_some_and(|entry| {
                 entry.state == PartitionState::Held && self.acceptor.is_complete(entry.settled)

@@ -128,7 +128,6 @@ impl Term {
             self.queue.push_front(entry);
         }
         if effects.results.is_empty() && effects.stamp.is_none() {
-            // The run has only counted keys.
             return cx.wake_term();
         }
         let (acceptors, rings) = (self.acceptors, cx.rings);

@@ -16,7 +16,9 @@ use crate::paxos::Caller;
 /// takes a quorum read.
 pub(crate) fn sequencer_of(request: &Request) -> Option<u8> {
     match &request.op {
-        Op::Get { key } if request.options.is_pipelined => database_of(key),
+        Op::Get { key } if request.options.is_pipelined || request.options.allows_stale => {
+            database_of(key)
+        }
         Op::Update { keys, .. } => database_of(keys.first()?),
         Op::Flush { database, .. } | Op::Size { database } => {
             Some(*database).filter(|number| *number < DATABASE_COUNT)
@@ -29,6 +31,7 @@ fn client_command(keys: Vec<Bytes>, action: Action, options: &RequestOptions) ->
     Command {
         is_pipelined: options.is_pipelined,
         is_read_command: options.is_read_command,
+        allows_stale: options.allows_stale,
         connection: options.connection,
         ..Command::new(keys, action)
     }
@@ -115,7 +118,7 @@ impl Layers {
                 return self.keep_unstamped(core, now, write);
             };
             token = Some(stamped.token(&write));
-            retry_of = Some(stamped.version).filter(|_| !stamped.is_new);
+            retry_of = (!stamped.is_new).then_some(stamped.version);
             write.content.expires_at_ms = stamped.expires_at_ms;
         }
         let (caller, options) = (Caller::from(write.writer), &write.options);

@@ -17,6 +17,7 @@
 
 mod database;
 mod indexes;
+mod merged;
 mod programs;
 mod read_ahead;
 mod source;
@@ -27,7 +28,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{DecodedTrees, Growth, PageCache, Published, Reply, Stored};
+use mds_commands::{DecodedTrees, Growth, PageCache, Published, Reply, Shortage, Stored};
 use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Environment, Program};
 use mds_storage::store::StoreReader;
@@ -40,7 +41,7 @@ use super::count::KeyCount;
 use super::mailbox::Scope;
 use super::overlay::{HashedKey, Overlay};
 use super::worker::Progress;
-use crate::api::RequestError;
+use crate::api::{RequestError, ScriptSettings};
 use crate::loading::closed_in;
 use crate::memory::Memory;
 use crate::store_io::ReplyTo;
@@ -115,7 +116,8 @@ pub(super) enum Stop {
     NeedsStamp,
     NeedsRecords(Vec<Bytes>),
     NeedsListing,
-    /// The partition is being wiped, so what was read from the store is not valid.
+    /// The partition is being wiped, so what was read from the store is not valid. A run on the
+    /// own copy has met later batches or a store that is behind, and its results are valid.
     StoreChanged,
 }
 
@@ -123,6 +125,14 @@ pub(super) enum Stop {
 enum Obstacle {
     Stop(Stop),
     NeedsWorker,
+}
+
+/// Where a run advances.
+#[derive(Clone, Copy)]
+enum Thread<'a> {
+    /// It must not wait for the disk, and has decoded trees.
+    Data(&'a DecodedTrees),
+    Worker,
 }
 
 /// Commands of a database, which run as a [`WorkerJob`](crate::WorkerJob).
@@ -135,6 +145,8 @@ pub(crate) struct Run {
     pub(super) batch_bytes_max: usize,
     /// It must not end in a batch.
     is_read_only: bool,
+    /// It reads this node's [own copy](super::own_copy), which has to have reached this timestamp.
+    own_copy: Option<Hlc>,
     /// Why commands that write are refused.
     pub(super) may_write: Result<(), RequestError>,
     pub(super) wants_stamp: bool,
@@ -142,8 +154,6 @@ pub(crate) struct Run {
     pub(super) is_batch_due: bool,
     /// The blocked clients have had their turn to join it.
     pub(super) has_unblocked: bool,
-    /// It begins with a step of counting the store, after this key.
-    pub(super) count_after: Option<Bytes>,
     /// The keys that a majority has listed, once it was asked. `Some(None)`: they are too many.
     pub(super) listing: Option<Option<Arc<BTreeSet<Bytes>>>>,
     /// The keys that too few replicas can read, with the error for the commands that need them.
@@ -175,6 +185,7 @@ pub(crate) struct Run {
     /// When it began or was resumed, by the monotonic clock.
     started_ns: u64,
     environment: Environment,
+    script_settings: ScriptSettings,
     pages: PageCache,
     memory: Memory,
 }
@@ -223,6 +234,7 @@ impl Run {
             age_ns: 0,
             batch_bytes_max: usize::MAX,
             is_read_only: false,
+            own_copy: None,
             may_write: Ok(()),
             wants_stamp: false,
             is_batch_due: false,
@@ -230,7 +242,6 @@ impl Run {
             entries: VecDeque::new(),
             results: Vec::new(),
             known,
-            count_after: None,
             listing: None,
             unreadable: BTreeMap::new(),
             flush: None,
@@ -249,6 +260,7 @@ impl Run {
             closed: closed_in(cx.view, cx.database).map(<[_]>::to_vec),
             started_ns: cx.now.mono_ns,
             environment,
+            script_settings: cx.scripts.clone(),
             pages: cx.pages.clone(),
             memory: cx.config.memory.clone(),
         }
@@ -369,7 +381,7 @@ impl Run {
         trees: &DecodedTrees,
     ) -> Result<RunDone, Box<Run>> {
         trees.set_capacity(self.memory.budget().decoded_trees);
-        match self.advance(Some(reader), Some(trees)) {
+        match self.advance(Some(reader), Thread::Data(trees)) {
             Obstacle::Stop(stop) => Ok(RunDone(self, stop)),
             Obstacle::NeedsWorker => Err(self),
         }
@@ -378,16 +390,25 @@ impl Run {
     /// Does the run on a thread that may block. Without a reader, all keys are fetched.
     pub(crate) fn run(mut self: Box<Run>, reader: Option<&StoreReader>) -> RunDone {
         let progress = self.progress.clone();
-        let stop = match progress.switched(|| self.advance(reader, None)) {
+        let stop = match progress.switched(|| self.advance(reader, Thread::Worker)) {
             Obstacle::Stop(stop) => stop,
             Obstacle::NeedsWorker => Stop::Finished,
         };
         RunDone(self, stop)
     }
 
-    /// Only the data thread has decoded trees.
-    fn advance(&mut self, reader: Option<&StoreReader>, trees: Option<&DecodedTrees>) -> Obstacle {
-        let is_brief = trees.is_some();
+    fn advance(&mut self, reader: Option<&StoreReader>, thread: Thread<'_>) -> Obstacle {
+        match self.own_copy {
+            Some(seen) => self.advance_on_merged(reader, thread, seen),
+            None => self.advance_on_known(reader, thread),
+        }
+    }
+
+    fn advance_on_known(&mut self, reader: Option<&StoreReader>, thread: Thread<'_>) -> Obstacle {
+        let (is_brief, trees) = match thread {
+            Thread::Data(trees) => (true, Some(trees)),
+            Thread::Worker => (false, None),
+        };
         let guesses =
             reader.filter(|_| !self.reads_store && self.fetches >= FETCHES_BEFORE_GUESSING);
         if is_brief && guesses.is_some() {
@@ -425,8 +446,8 @@ impl Run {
     }
 
     fn run_all(&mut self, source: &Rc<Source>) -> Result<(), Obstacle> {
-        if let Some(after) = self.count_after.clone() {
-            self.count(source, &after)?;
+        if self.own_copy.is_none() && source.count().is_due(self.environment.now_ms) {
+            self.check_count(source)?;
         }
         if !self.rewrites.is_empty() {
             let (version, epoch) = self.take_stamp()?;
@@ -535,6 +556,7 @@ impl Run {
     /// What is to be done about keys that the source does not know. `Ok`: the first command has
     /// been refused, or has to be tried again alone.
     fn on_missing(&mut self, source: &Source, mut missing: Vec<Bytes>) -> Result<(), Obstacle> {
+        source.check_not_overtaken()?;
         if source.has_more_on_worker() {
             return Err(Obstacle::NeedsWorker);
         }
@@ -560,7 +582,7 @@ impl Run {
         }
         // The keys of the later commands come along.
         let commands = self.entries.iter().filter_map(|it| it.work.as_ref().ok());
-        let is_counted = source.count().is_kept();
+        let is_counted = source.count().keys.is_some();
         let reading =
             commands.filter(|it| is_counted || !matches!(it.action, Action::Write { .. }));
         let later = reading.flat_map(|command| &command.keys);
@@ -646,7 +668,7 @@ impl Run {
         }
         if self.unreadable.contains_key(key) && source.counts(key).is_none() {
             // The write replaces the record, and only the count would have needed it.
-            source.count().forget();
+            source.count().keys = None;
         }
         let Some(existed) = source.counts(key) else {
             return self.on_missing(source, vec![key.clone()]);
@@ -685,7 +707,10 @@ impl Run {
         } else if value?.len() > self.batch_bytes_max {
             Some(RequestError::OutOfMemory)
         } else if self.environment.growth != Growth::Allowed {
-            Some(RequestError::DiskFull)
+            Some(match self.environment.shortage {
+                Shortage::Disk => RequestError::DiskFull,
+                Shortage::Cap => RequestError::OverCap,
+            })
         } else {
             None
         }

@@ -19,6 +19,7 @@
 //!    of its own, and the sessions know its answers only when it is proposed.
 
 use bytes::Bytes;
+use mds_commands::{Growth, Shortage};
 use mds_dynamo::CLOSED_BEHIND;
 use mds_dynamo::coordinator::unavailable;
 use mds_exec::Environment;
@@ -158,20 +159,16 @@ impl Term {
             return;
         }
         let reads_store = self.is_read_only || self.overlay.trim(applied, bytes_max);
-        let may_count = reads_store && !self.is_read_only;
         let now_ns = cx.now.mono_ns;
-        let count_ns = self.count.next_step_ns(now_ns).filter(|_| may_count);
         let build_ns = self.continue_builds(cx);
-        if self.queue.is_empty() && count_ns.is_none_or(|at_ns| at_ns > now_ns) {
-            self.step_ns = count_ns.into_iter().chain(build_ns).min();
+        if self.queue.is_empty() {
+            self.step_ns = build_ns;
             return;
         }
         if self.waits_for_links(cx) || !self.may_run(cx) {
             return;
         }
-        let count_after = may_count.then(|| self.count.begin_step(cx.database, now_ns));
-        let mut run = self.new_run(cx, reads_store);
-        run.count_after = count_after.flatten();
+        let run = self.new_run(cx, reads_store);
         self.sessions.has_new_attempt = false;
         self.running.1 = now_ns;
         self.first_arrival_ns = self.queue.front().map_or(now_ns, |entry| entry.since_ns);
@@ -296,6 +293,12 @@ impl Term {
     fn environment(&mut self, cx: &Scope<'_>) -> Environment {
         let mut environment = environment_at(cx, &prefix(cx.database), 0);
         environment.element_bytes_max = Some(cx.config.memory.budget().element);
+        // A load cannot wait for space, and its cap is checked when it has ended.
+        let is_over_cap = cx.is_over_cap && closed_in(cx.view, cx.database).is_none();
+        if is_over_cap && environment.growth == Growth::Allowed {
+            environment.growth = Growth::Refused;
+            environment.shortage = Shortage::Cap;
+        }
         // The time of commands goes back only if the clock was set back by more than its bound.
         let behind_ms = self.now_ms.saturating_sub(environment.now_ms);
         if behind_ms <= cx.config.clock_skew_us_max / 1_000 {

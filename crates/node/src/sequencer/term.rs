@@ -121,7 +121,7 @@ pub(super) struct Term {
     pub builds: Builds,
     /// The earliest time for the next step of building a search index.
     pub build_step_ns: u64,
-    /// When the next step of counting the store or of building an index is due.
+    /// When the next step of building an index is due.
     pub step_ns: Option<u64>,
     /// The acceptors without a gap, and the quorum that answered first last time.
     pub complete: ReplicaSet,

@@ -50,6 +50,7 @@ impl Layers {
         number: u8,
         call: impl FnOnce(&mut Database, &mut Scope<'_>) -> T,
     ) -> T {
+        let is_over_cap = self.keyspace.eviction.is_over_cap(&core.view, number);
         let (proposer, sequencers, node) = self.consensus(core, now);
         let mut scope = Scope {
             node,
@@ -57,6 +58,8 @@ impl Layers {
             mailbox: &mut sequencers.mailbox,
             ledger: sequencers.ledger.as_deref(),
             pages: &proposer.evaluator.pages,
+            scripts: &sequencers.scripts,
+            is_over_cap,
         };
         let result = call(&mut sequencers.databases[usize::from(number)], &mut scope);
         if !self.sequencers.mailbox.outputs.is_empty() {
@@ -81,7 +84,14 @@ impl Layers {
     fn on_output(&mut self, core: &mut Core, now: Now, database: u8, output: Output) {
         match output {
             Output::Answer(origin, answer) => self.on_answer(core, now, origin, answer),
+            Output::ReadElsewhere(seen) => {
+                let own_copy = &mut self.sequencers.databases[usize::from(database)].own_copy;
+                own_copy.on_forwarded_answer(seen);
+                self.sequencers.mailbox.woken_forwarders |= 1 << database;
+            }
             Output::Accepting(batch) => {
+                let own_copy = &mut self.sequencers.databases[usize::from(database)].own_copy;
+                own_copy.on_batch(batch.header().top);
                 for record in batch.writes() {
                     self.on_change(core, now, record, Source::Write);
                 }
@@ -209,8 +219,13 @@ impl Layers {
         }
         core.check_room(bytes.min(COUNTED_BYTES_MAX))?;
         self.with_database(core, now, database, |it, cx| {
-            it.forwarder
-                .submit(cx, (origin, command), (deadline_ns, is_patient));
+            if command.allows_stale {
+                it.own_copy
+                    .submit(cx, (origin, command), (deadline_ns, is_patient));
+            } else {
+                it.forwarder
+                    .submit(cx, (origin, command), (deadline_ns, is_patient));
+            }
         });
         Ok(())
     }
@@ -325,6 +340,7 @@ impl Layers {
             );
         } else if let Some(database) = take_first(&mut mailbox.woken_forwarders) {
             self.with_database(core, now, database, |it, cx| {
+                it.own_copy.advance(cx, &it.replica, &mut it.forwarder);
                 it.forwarder.flush(cx, it.replica.holder())
             });
         } else if let Some(database) = take_first(&mut mailbox.woken_terms)
@@ -339,6 +355,9 @@ impl Layers {
     /// A run has ended, or has stopped for something that it needs.
     pub(crate) fn on_run(&mut self, core: &mut Core, now: Now, done: RunDone) {
         self.with_database(core, now, done.0.database, |it, cx| {
+            if done.0.reads_own_copy() {
+                return it.own_copy.on_run(cx, done, &mut it.forwarder);
+            }
             // A term that has ended has told the forwarders that its run does not count.
             it.with_term(cx, |term, cx| {
                 if term.worker.watches(&done.0.progress) {
@@ -352,6 +371,7 @@ impl Layers {
     pub(crate) fn on_sequenced(&mut self, core: &mut Core, now: Now, steps: Vec<SequenceDone>) {
         for done in steps {
             self.with_database(core, now, done.op.database, |it, cx| {
+                it.own_copy.on_store_step(cx);
                 it.replica.on_stored(cx, done)
             });
         }
@@ -430,6 +450,7 @@ impl Layers {
     /// Ends all commands of this node, because it shuts down.
     pub(crate) fn abandon_sequenced(&mut self, core: &mut Core, now: Now, error: &RequestError) {
         self.with_databases(core, now, |it, cx| {
+            it.own_copy.forward_all(cx, &mut it.forwarder);
             it.forwarder.fail_all(cx, error);
             it.with_term(cx, |term, _| term.fail(error.clone()));
         });

@@ -9,9 +9,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mds_dynamo::observe::ability::Wait;
+use mds_exec::DATABASE_TIME_MAX;
 
-/// A run may compute for this long without a read. The limit of a script is much lower.
-const COMPUTING_NS_MAX: u64 = 30_000_000_000;
+/// A run may compute for this long without a read. The limit of a script is lower.
+const COMPUTING_NS_MAX: u64 = DATABASE_TIME_MAX.as_nanos() as u64 + 30_000_000_000;
 
 /// The step counter of a run. It is odd while the run computes, and even while it waits for a
 /// thread or for the disk.
@@ -79,12 +80,13 @@ mod tests {
     fn a_run_may_compute_for_long_but_not_wait() {
         let (mut watch, mut ticks) = (RunWatch::default(), (1..).map(|it| it * TICK_NS));
         let progress = watch.progress();
+        let ticks_max = (COMPUTING_NS_MAX / TICK_NS) as usize + 100;
         let mut after = |count| ticks.by_ref().take(count).map(|it| watch.sample(it)).last();
         assert_eq!(after(3), Some(2 * TICK_NS), "it waits for a thread");
         progress.switched(|| {
             assert_eq!(after(200), Some(0), "it computes");
             progress.switched(|| assert_eq!(after(5), Some(4 * TICK_NS), "it reads"));
-            assert!(after(1_000) > Some(0), "it computes without end");
+            assert!(after(ticks_max) > Some(0), "it computes without end");
         });
     }
 }

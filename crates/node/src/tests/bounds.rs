@@ -81,6 +81,32 @@ fn what_was_not_used_for_longest_goes_from_all_replicas_and_from_no_other_databa
 }
 
 #[test]
+fn a_database_above_its_cap_refuses_what_adds_data_and_evicts_nothing() {
+    let mut trio = knowing_all();
+    let [first, _, third] = replicas(&mut trio, key(CACHE, 0));
+    for node in trio.nodes.values_mut() {
+        let mut view = (*node.core.view).clone();
+        view.size_caps.insert(CACHE, BOUND_BYTES);
+        view.raft.leader = Some(id(1));
+        node.core.on_view(Arc::new(view));
+    }
+    trio.pass_ms(4_000);
+    write(&mut trio, first, CACHE, 0..11);
+    for node in [first, third] {
+        let refused = trio.put(node, &key(CACHE, 11), "x");
+        assert_eq!(refused.err(), Some(RequestError::OverCap));
+    }
+    write(&mut trio, first, CACHE + 1, 0..12);
+    assert_eq!(left(&mut trio, first, CACHE), Vec::from_iter(0..11));
+
+    let oldest = key(CACHE, 0).into();
+    let tag = trio.submit(third, Op::Delete { key: oldest }, RequestOptions::default());
+    wait(&mut trio, tag).unwrap();
+    trio.pass_ms(100);
+    write(&mut trio, third, CACHE, 11..12);
+}
+
+#[test]
 fn the_next_replica_keeps_the_bound_when_the_first_one_is_dead() {
     let mut trio = knowing_all();
     let [first, second, _] = replicas(&mut trio, key(CACHE, 0));

@@ -215,6 +215,26 @@ fn the_keys_from_before_the_upgrade_are_counted_between_commands() {
     assert_eq!(ask(&mut trio, second, SIZE), "3003");
 }
 
+#[test]
+fn the_totals_count_a_key_once_while_its_batch_is_not_merged() {
+    let (mut trio, [first, second, _]) = sequenced();
+    fill(&mut trio, first, 0..1_100);
+    trio.kill(first);
+    ask(&mut trio, second, command("DEL k0 k1"));
+    let ops = [
+        command("SET k0 v"),
+        command("DEL k2"),
+        command("SET k3 w"),
+        SIZE,
+    ];
+    let tags = ops.map(|op| trio.submit(second, op, RequestOptions::default()));
+    let answers = tags.map(|tag| text_of(wait(&mut trio, tag)));
+    assert_eq!(answers, ["Ok", "1", "Ok", "1099"]);
+    for node in trio.nodes.values() {
+        assert_eq!(node.core.stats().sequencer_count_corrections, 0);
+    }
+}
+
 /// A database that is first used while a replica is away. That one may have older keys.
 fn first_used_without_a_replica() -> (Trio, [u64; 3]) {
     let mut trio = Trio::new();

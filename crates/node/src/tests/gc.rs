@@ -119,6 +119,21 @@ fn a_thousand_temporary_lists_on_one_key_go_as_promptly_as_one() {
 }
 
 #[test]
+fn expired_keys_leave_no_cached_paxos_result() {
+    let mut trio = knowing_all();
+    for number in 0..50 {
+        set(&mut trio, 1, key(None, &format!("session:{number}")), 100);
+    }
+    trio.pass_ms(2 * PROMPT_MS);
+    assert_eq!(counts(&mut trio), [0; 3]);
+    let now = trio.time();
+    for node in trio.nodes.values_mut() {
+        let results = (node.core).with_proposer(now, |proposer, _| proposer.recent_results());
+        assert_eq!(results, 0);
+    }
+}
+
+#[test]
 fn expired_keys_go_and_those_whose_expiry_was_changed_stay() {
     for database in PORTS {
         let mut trio = knowing_all();

@@ -99,11 +99,11 @@ fn a_transaction_that_uses_up_the_memory_writes_nothing() {
 
 #[test]
 fn a_script_gets_its_share_of_the_limit() {
-    const TAKES_40_MB: &str =
-        "local t = {} for i = 1, 40 do t[i] = string.rep('x', 1e6 + i) end return #t";
+    const TAKES_80_MB: &str =
+        "local t = {} for i = 1, 80 do t[i] = string.rep('x', 1e6 + i) end return #t";
     let mut trio = voting();
-    let run = |trio: &mut Trio| trio.ask_for(1, eval(TAKES_40_MB, &["k"])).unwrap();
-    assert_eq!(run(&mut trio), Reply::Integer(40));
+    let run = |trio: &mut Trio| trio.ask_for(1, eval(TAKES_80_MB, &["k"])).unwrap();
+    assert_eq!(run(&mut trio), Reply::Integer(80));
     trio.use_memory(&[1, 2, 3], 0, 0);
     let reply = run(&mut trio);
     let is_oom = |why: &str| why.starts_with("OOM") && why.contains("memory_max");

@@ -1,6 +1,7 @@
 //! What clients see of three cores, and what lies on their disks.
 
 mod ability;
+mod allocations;
 mod anti_entropy;
 mod batched;
 mod blocking;
@@ -32,6 +33,7 @@ mod memory;
 mod network;
 mod notices;
 mod old_release;
+mod own_copy;
 mod pages;
 pub(crate) mod paxos;
 mod planted;
@@ -39,6 +41,7 @@ mod polls;
 mod provisional;
 mod pubsub;
 mod refill;
+mod relief;
 mod reloads;
 mod renewals;
 mod repair_growth;

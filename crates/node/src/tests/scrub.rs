@@ -457,8 +457,16 @@ fn upgraded_with_uncollected(key: &Bytes) -> (Trio, [u64; 3]) {
     trio.pass_ms(10_000);
     trio.enter(3);
     trio.pass_ms(1_000);
+    let dead = mds_storage::store::Dead {
+        key: key.clone(),
+        version: trio.record(collector, name).unwrap().version,
+        expired_at_ms: Some(expires_at_ms),
+        bytes: 0,
+    };
+    let store = trio.node(collector).io.store();
+    let collected = store.collect_dead(&[dead], mds_types::Hlc(u64::MAX), expires_at_ms);
+    assert_eq!(collected.unwrap().removed, 1);
     trio.uncover();
-    trio.tamper(collector, name, None);
 
     for node in 1..=3 {
         let core = &mut trio.node(node).core;

@@ -42,6 +42,7 @@ fn view_among(me: NodeId, sites: &[usize], replicas: &str) -> Arc<ClusterView> {
         member.info.region = ["us", "eu", "asia"][*site].to_owned();
         topology.members.push(TopologyMember {
             weight: 100,
+            placed_as: None,
             zone: format!("z{node}"),
             ..TopologyMember::of(node, &member.info)
         });

@@ -1,22 +1,20 @@
 //! Three cores over real stores on disks in memory, driven by hand: every message, every batch and
-//! the time are moved by the test.
+//! the time are moved by the test. Only the cores add to the number of allocations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
+use mds_cluster::ClusterView;
 use mds_commands::DecodedTrees;
 use mds_disk::FaultyDisk;
+use mds_dynamo::standalone::fixed_view_with;
 use mds_storage::engine::memory::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::{SEGMENT_BYTES_MAX, Store, StoreOptions, StoreReader};
-use mds_testkit::allocations::elsewhere;
+use mds_testkit::allocations::{elsewhere, uncounted};
 use mds_testkit::costs::{metered_disk, metered_engine};
-use mds_types::{
-    ClusterConfig, ClusterId, Epoch, FeatureLevel, IncarnationId, MemberInfo, NodeId, Record, Ring,
-    Rings, Topology, TopologyMember, TopologyVersion, Version,
-};
+use mds_types::{ClusterConfig, NodeId, Record, Version};
 
 use crate::api::{
     FRONT_HTTP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag,
@@ -89,49 +87,11 @@ pub(crate) fn id(number: u64) -> NodeId {
 }
 
 pub(crate) fn view_of(me: NodeId) -> Arc<ClusterView> {
-    let mut view = ClusterView::unborn(me, MemberInfo::default(), 1);
-    view.standing = MemberState::Active;
-    view.cluster = ClusterId(1);
-    view.config = Some(ClusterConfig {
+    let config = ClusterConfig {
         partition_count: 8,
         ..ClusterConfig::default()
-    });
-    view.epoch = Epoch(1);
-    view.level = FeatureLevel::KNOWN;
-    let members = (1..=3).map(id);
-    view.topology = Arc::new(Topology {
-        version: TopologyVersion(1),
-        members: members
-            .clone()
-            .map(|node| TopologyMember {
-                node,
-                region: String::new(),
-                zone: format!("z{node}"),
-                weight: 100,
-            })
-            .collect(),
-    });
-    view.rings = Arc::new(Rings {
-        version: TopologyVersion(1),
-        accepted_from: TopologyVersion(1),
-        current: Ring {
-            topology: view.topology.clone(),
-            config: view.config.clone().unwrap(),
-        },
-        settled: true,
-        ..Rings::default()
-    });
-    for node in members {
-        let member = MemberView {
-            incarnation: IncarnationId(u128::from(node.0)),
-            boot: 1,
-            boot_nonce: 1,
-            info: MemberInfo::default(),
-            stage: MemberStage::Active,
-        };
-        view.members.insert(node, member);
-    }
-    Arc::new(view)
+    };
+    fixed_view_with(me, &[1, 2, 3].map(id), config)
 }
 
 impl Node {
@@ -198,9 +158,11 @@ impl TestNode {
             return false;
         }
         self.group_ends_ns = None;
-        let mut begun = self.io.begin(self.queue.next_group(self.core.now(now)));
-        let answers = begun.take_answers();
-        for done in answers.into_iter().chain(self.io.finish(begun)) {
+        let (early, last) = uncounted(|| {
+            let mut begun = self.io.begin(self.queue.next_group(self.core.now(now)));
+            (begun.take_answers(), self.io.finish(begun))
+        });
+        for done in early.into_iter().chain(last) {
             self.core.on_store_done(now, done);
         }
         true
@@ -223,7 +185,7 @@ impl Driver for Outputs<'_> {
     fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         self.is_any = true;
         for (ticket, query) in questions {
-            let answer = read(&self.reader, &query, &mds_storage::pace::Unpaced).ok();
+            let answer = uncounted(|| read(&self.reader, &query, &mds_storage::pace::Unpaced).ok());
             core.on_read_done(now, ticket, &query, answer);
         }
     }
@@ -233,10 +195,10 @@ impl Driver for Outputs<'_> {
         for (tag, result) in answers {
             let (first, results) = match result {
                 Ok(Outcome::Pipeline { first, results }) => (first as u64, results),
-                result => (0, vec![result]),
+                result => (0, uncounted(|| vec![result])),
             };
             for (id, result) in (tag.id + first..).zip(results) {
-                let before = self.answers.insert(id, result);
+                let before = uncounted(|| self.answers.insert(id, result));
                 assert!(before.is_none(), "answered twice");
             }
         }
@@ -285,7 +247,7 @@ impl Driver for Outputs<'_> {
     }
 
     fn store(&mut self, _: &mut Node, batch: StoreBatch) {
-        self.queue.push(batch);
+        uncounted(|| self.queue.push(batch));
     }
 
     /// The bytes stay where they are until [`Trio::carry`] takes them.
@@ -471,7 +433,7 @@ impl Trio {
         let due = node.core.end_turn(now, &mut outputs);
         let mut moved = outputs.is_any || due.is_turn_due;
         if node.io.store().wants_flush() {
-            node.io.store().flusher().work().unwrap();
+            uncounted(|| node.io.store().flusher().work().unwrap());
         }
         while !node.queue.is_empty() && node.work(now) {
             moved = true;
@@ -482,7 +444,7 @@ impl Trio {
     /// Carries bytes over every wire whose receiver is awake.
     fn carry(&mut self) -> bool {
         let mut moved = false;
-        for ((from, to), (dialled, accepted)) in self.wires.clone() {
+        for ((from, to), (dialled, accepted)) in uncounted(|| self.wires.clone()) {
             for (source, out, target, into) in
                 [(from, dialled, to, accepted), (to, accepted, from, dialled)]
             {
@@ -500,7 +462,10 @@ impl Trio {
                     .core
                     .link_output(out)
                     .unwrap();
-                let bytes = output.split();
+                // As with a socket, the sender keeps its buffer, and the receiver's was split
+                // before.
+                let bytes = uncounted(|| BytesMut::from(&output[..]).split());
+                output.clear();
                 let mut bytes = self.travel(source, (target, into), bytes);
                 let is_lost = source == from && self.lost.contains(&(from, to));
                 if !bytes.is_empty() && !is_lost {

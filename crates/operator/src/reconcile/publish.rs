@@ -19,6 +19,9 @@ impl<D> Context<D> {
         round: &Round,
     ) -> Result<(), Error> {
         let mut status = status::status_of(store, &seen.observed, seen.epoch, &seen.users, round);
+        status
+            .password_secret_name
+            .clone_from(&seen.password_secret_name);
         status.restore.clone_from(&seen.restore);
         status.backups.clone_from(&seen.backups);
         if store.status.as_ref() == Some(&status) {

@@ -52,6 +52,7 @@ fn a_cron_job_follows_the_field_backups() {
         assert_eq!(
             arguments(&cron_job["jobTemplate"]),
             "backup create --keep 7 s3://bucket/shop --node shop-0,shop-1,shop-2 \
+             --user=default --password-file=/etc/mydatastore-backup/password-file \
              --key-file=/etc/mydatastore-backup/key-file"
         );
         let labels = &cron_job["jobTemplate"]["spec"]["template"]["metadata"]["labels"];
@@ -119,7 +120,9 @@ fn a_problem_with_backups_is_reported_and_holds_up_nothing() {
 fn a_restore_runs_once_and_no_backup_runs_before_it() {
     run(async {
         let place = json!({"location": "shop", "claimName": "archive"});
-        let world = with(json!({"backups": place, "restoreFrom": place}));
+        let world =
+            with(json!({"backups": place, "restoreFrom": place, "generatePassword": false}));
+        world.inner().may_be_open = true;
         while jobs(&world).is_empty() {
             assert!(world.server.objects().calls < 5_000, "no Job is created");
             rounds(&world, 1).await;

@@ -68,7 +68,7 @@ fn a_rejected_stateful_set_stays_in_the_status_of_a_new_resource() {
     run(async {
         let world = World::new(spec());
         world.server.objects().refuses = Some(("statefulsets", 500));
-        rounds(&world, 1).await;
+        rounds(&world, 2).await;
         let told = condition(&world, "Degraded");
         assert!(
             told.starts_with("True") && told.ends_with("it is wrong"),
@@ -122,11 +122,14 @@ fn an_upgrade_of_the_operator_restarts_no_pod_and_closes_no_port() {
                 world.server.objects().put(plural, "shop", released);
             }
             world.set_hosts(&["a", "b", "c"]);
-            world.step();
+            world.start_without_password().await;
             let pods = uids(&world);
             settle(&world, "the new operator").await;
             rounds(&world, 3).await;
             assert_eq!(uids(&world), pods);
+            assert_eq!(world.inner().users.len(), 0);
+            assert_eq!(world.server.objects().of("secrets").count(), 0);
+            assert_eq!(world.ways_in(), [true; 2]);
             for plural in ["statefulsets", "services"] {
                 let now = object(&world, plural, "shop");
                 assert_eq!(now["spec"], case[plural]["spec"]);

@@ -12,6 +12,7 @@ mod backups;
 mod children;
 mod lease;
 mod outages;
+mod passwords;
 mod rounds;
 mod secrets;
 mod state;

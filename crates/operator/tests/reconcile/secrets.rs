@@ -12,7 +12,7 @@ use crate::{Part, THREE, THREE_ACTIVE, THREE_VOLUMES, check, context, ended, run
 
 const AUTHORITY: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
 
-fn put(world: &World, name: &str, entries: &[(&str, &str)]) {
+pub(crate) fn put(world: &World, name: &str, entries: &[(&str, &str)]) {
     let encoded = |(key, value): &(&str, &str)| ((*key).to_owned(), BASE64_STANDARD.encode(value));
     let data: BTreeMap<String, String> = entries.iter().map(encoded).collect();
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "data": data});

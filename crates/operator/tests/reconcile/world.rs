@@ -3,15 +3,16 @@
 //!
 //! A node is its volume: another volume is another node. The world refuses to be harmed: it panics
 //! when a pod or a volume goes whose node is on the ring, when two nodes of the ring are made to be
-//! away at once, or when a ring of fewer than N is asked for.
+//! away at once, when a ring of fewer than N is asked for, or when clients can reach nodes that
+//! ask for no password.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use mds_operator::assessment::Assessment;
-use mds_operator::children::speech_of;
+use mds_operator::children::{selector, speech_of};
 use mds_operator::crd::{MyDataStore, TlsMode};
-use mds_operator::database::{Address, Database, Report, Silence};
+use mds_operator::database::{Address, Database, Login, Report, Silence};
 use mds_operator::tls::Speech;
 use serde_json::{Value, json};
 use ureq::http::Method;
@@ -69,6 +70,10 @@ pub(crate) struct Inner {
     ring: Ring,
     /// The database's users, with the words that made them.
     pub(crate) users: BTreeMap<String, String>,
+    /// Whether clients may reach nodes that ask for no password.
+    pub(crate) may_be_open: bool,
+    /// The address of a node that has not heard of any user yet.
+    pub(crate) behind: Option<String>,
     /// By the pod's uid.
     processes: BTreeMap<String, Process>,
     /// The nodes' directories, by the volume's uid.
@@ -184,6 +189,42 @@ impl World {
         self.processes();
         self.database();
         self.readiness();
+        let has_pods = self.server.objects().of("pods").next().is_some();
+        if has_pods && self.ways_in() != [false; 2] {
+            let inner = self.inner();
+            let is_open = inner.is_open() || inner.behind.is_some();
+            assert!(inner.may_be_open || !is_open, "clients need no password");
+        }
+    }
+
+    /// Whether the Service leads to the nodes, and whether the network policy admits any client.
+    pub(crate) fn ways_in(&self) -> [bool; 2] {
+        let objects = self.server.objects();
+        let service = objects.get("services", NAME);
+        let policy = objects.get("networkpolicies", NAME);
+        let admits_all = |policy: &Value| {
+            let mut rules = policy["spec"]["ingress"].as_array().into_iter().flatten();
+            rules.any(|rule| rule["from"].is_null())
+        };
+        [
+            service.is_some_and(|service| service["spec"]["selector"] == selector(NAME)),
+            policy.is_none_or(admits_all),
+        ]
+    }
+
+    /// Starts the nodes of a StatefulSet and initializes them, as release 0.6.0 has done.
+    pub(crate) async fn start_without_password(&self) {
+        self.inner().may_be_open = true;
+        self.step();
+        self.step();
+        let node = Address {
+            at: self.inner().addresses.keys().next().unwrap().clone(),
+            is_encrypted: false,
+            access: Arc::default(),
+        };
+        let body = json!({"n": 3, "r": 2, "w": 2});
+        let path = "/v1/init".to_owned();
+        self.ask(node, Method::POST, path, body).await.unwrap();
     }
 
     /// What the operator has deleted since the last step has to have been nobody's.
@@ -624,6 +665,12 @@ impl Inner {
         })
     }
 
+    /// Whether clients need no password.
+    pub(crate) fn is_open(&self) -> bool {
+        let default = self.users.get("default");
+        default.is_none_or(|words| words.contains("nopass"))
+    }
+
     /// Whether a node speaks with whoever asks like this.
     fn check(&self, node: &Address) -> Result<(), String> {
         let pod = self.addresses.get(&node.at).ok_or("no such address")?;
@@ -636,16 +683,12 @@ impl Inner {
         if !is_good {
             return Err("not in this way".to_owned());
         }
-        let mut logins = node.access.logins.iter().map(|login| format!("{login:?}"));
-        let is_open = self
-            .users
-            .get("default")
-            .is_none_or(|words| words.ends_with("on"));
-        let is_known = logins.any(|login| {
-            let mut names = self.users.keys();
-            names.any(|name| login == format!("Login({name}, ..)"))
+        let is_known = self.users.iter().any(|(name, words)| {
+            let mut passwords = words.split(' ').filter_map(|word| word.strip_prefix('>'));
+            words.ends_with("on")
+                && passwords.any(|word| node.access.logins.contains(&Login::new(name, word)))
         });
-        (is_open || is_known)
+        (self.is_open() || is_known)
             .then_some(())
             .ok_or("who are you?".to_owned())
     }
@@ -664,6 +707,9 @@ impl Inner {
             let is_on = words.ends_with("on");
             json!({"name": name, "is_on": is_on, "passwords": 1, "rules": ""})
         };
+        if path == "/v1/users" && self.behind.as_ref() == Some(&node.at) {
+            return Ok(json!({"users": []}));
+        }
         if path == "/v1/users" {
             return Ok(json!({"users": self.users.iter().map(shown).collect::<Vec<Value>>()}));
         }

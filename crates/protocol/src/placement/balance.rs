@@ -28,7 +28,7 @@ struct Step {
 impl Ring {
     fn cost(&self, partition: u16, member: u16) -> u64 {
         let member = usize::from(member);
-        cost(partition, self.nodes[member], self.weights[member])
+        cost(partition, self.seeds[member], self.weights[member])
     }
 
     fn members(&self) -> std::ops::Range<u16> {
@@ -243,6 +243,7 @@ mod tests {
     fn placed(zone_of: [u16; 5], replicas_each: usize) -> Vec<(Vec<u16>, ReplicaIndexes)> {
         let ring = Ring {
             nodes: (1..=5).map(NodeId).collect(),
+            seeds: (1..=5).map(NodeId).collect(),
             weights: vec![100; 5],
             zone_of: zone_of.into(),
             zone_count: usize::from(zone_of[4]) + 1,

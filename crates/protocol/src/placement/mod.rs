@@ -39,7 +39,9 @@
 //!   pushes elsewhere than before. With equal weights and zones filled evenly, all that moves is at
 //!   most half more than must, plus one replica in a hundred, plus eight; a big member or one whose
 //!   coming changes what is fair between zones may move up to as much again as must, with the same
-//!   addition.
+//!   addition;
+//! - a member with the [seed](TopologyMember::seed), zone and weight of a former one gets exactly
+//!   its partitions, and nothing else moves.
 //!
 //! What it does not do: it knows nothing of who is alive, of rings in transition, or of how large
 //! or hot a partition is.
@@ -97,9 +99,10 @@ impl NodeLoad {
     }
 }
 
-/// What the steps of the computation share: members by index, in order of node id.
+/// What the steps of the computation share: members by index, in the order of their seeds.
 struct Ring {
     nodes: Vec<NodeId>,
+    seeds: Vec<NodeId>,
     weights: Vec<u32>,
     /// Zones are numbered in order of their names.
     zone_of: Vec<u16>,
@@ -118,12 +121,14 @@ impl Ring {
         let mut members: Vec<_> = members.filter(|member| member.weight > 0).collect();
         members.sort_by_key(|member| member.node);
         members.dedup_by_key(|member| member.node);
+        members.sort_by_key(|member| member.seed());
         let mut zones: Vec<String> = members.iter().map(|member| member.location()).collect();
         zones.sort_unstable();
         zones.dedup();
         let zone_index = |zone: String| zones.partition_point(|other| *other < zone) as u16;
         Ring {
             nodes: members.iter().map(|member| member.node).collect(),
+            seeds: members.iter().map(|member| member.seed()).collect(),
             weights: members
                 .iter()
                 .map(|member| member.weight.min(WEIGHT_MAX))
@@ -187,6 +192,7 @@ impl Placement {
                 replicas.push(load.node);
             }
         }
+        loads.sort_by_key(|load| load.node);
         Placement {
             version,
             partition_count: ring.partition_count,

@@ -97,6 +97,7 @@ mod tests {
             region: (*region).to_owned(),
             zone: (index % 2).to_string(),
             weight: 100,
+            placed_as: None,
         };
         let topology = Topology {
             members: regions.iter().enumerate().map(member).collect(),

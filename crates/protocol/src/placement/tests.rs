@@ -27,6 +27,7 @@ fn topology(members: impl IntoIterator<Item = (NodeId, String, u32)>) -> Topolog
             region: String::new(),
             zone,
             weight,
+            placed_as: None,
         })
         .collect();
     members.sort_by_key(|member| member.node);
@@ -146,7 +147,7 @@ proptest! {
             node: NodeId(seed),
             region: String::new(),
             zone: "zone-of-nobody".to_owned(),
-            weight: 0,
+            weight: 0, placed_as: None,
         });
         prop_assert_eq!(Placement::compute(&shuffled, &config), expected);
     }

@@ -395,3 +395,23 @@ fn an_epoch_advances_only_through_a_member_that_has_not_confirmed_it() {
     progress.heard(version, node(2), Epoch(1), 8, Verdict::Equal);
     assert!(progress.can_advance(Epoch(1), is_first), "its root is old");
 }
+
+#[test]
+fn an_included_member_lets_verification_go_on_and_raises_no_watermark() {
+    let mut progress = Progress::default();
+    let version = TopologyVersion(2);
+    let settled = Epoch(0);
+    let closed = Epoch(2 * EPOCHS_AHEAD_MAX);
+    progress.regroup(version, [node(1), node(2)]);
+    for epoch in (1..=closed.0).map(Epoch) {
+        assert_eq!(progress.pending(settled, closed)[0], epoch);
+        progress.heard(version, node(1), epoch, 5, Verdict::Equal);
+        progress.includes(TopologyVersion(1), node(2), epoch);
+        assert!(progress.verified_up_to(settled, closed) < epoch);
+        progress.includes(version, node(2), epoch);
+        assert_eq!(progress.verified_up_to(settled, closed), epoch);
+    }
+    assert_eq!(progress.verified(settled, closed), []);
+    progress.regroup(TopologyVersion(3), [node(1), node(2)]);
+    assert_eq!(progress.verified_up_to(settled, closed), settled);
+}

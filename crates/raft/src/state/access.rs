@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use mds_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Response};
+use super::{ClusterState, Response, levels};
 
 /// Users at most.
 pub const USERS_MAX: usize = 4_096;
@@ -62,7 +62,10 @@ impl ClusterState {
     ) -> Response {
         let users = &mut self.access.users;
         let is = users.get(name).map(String::as_str);
-        if is == becomes {
+        // `ACL DELUSER` replies with a count, so only one of several deletions may succeed.
+        let is_second_deletion =
+            is.is_none() && was.is_some() && self.level >= levels::SAFE_DEFAULTS;
+        if is == becomes && !is_second_deletion {
             return Response::Done;
         }
         if is != was {
@@ -96,5 +99,23 @@ impl ClusterState {
     pub(super) fn is_newborn(&self) -> bool {
         let mut members = self.members.values();
         self.topology.version.0 == 1 && members.all(|member| member.boot <= 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_two_deletions_of_a_user_the_second_is_told_of_the_first() {
+        let mut state = ClusterState {
+            level: levels::SAFE_DEFAULTS,
+            ..ClusterState::default()
+        };
+        state.set_user("app", None, Some("on"));
+        let changed = Response::Refused(USER_CHANGED.to_owned());
+        assert_eq!(state.set_user("app", Some("on"), None), Response::Done);
+        assert_eq!(state.set_user("app", Some("on"), None), changed);
+        assert_eq!(state.set_user("app", None, None), Response::Done);
     }
 }

@@ -7,17 +7,24 @@ use mds_protocol::placement::WEIGHT_MAX;
 use mds_types::limits::MEMBERS_MAX;
 use mds_types::{ClusterConfig, NodeId, PartitionId, Topology, TopologyMember, TopologyVersion};
 
-use super::{ClusterState, RingChange};
+use super::{ClusterState, PlannedChange, RingChange, levels};
 
 impl ClusterState {
     /// The ring that a change leads to.
-    pub(super) fn next_ring(
-        &self,
-        change: &RingChange,
-    ) -> Result<(Topology, ClusterConfig), String> {
+    ///
+    /// # Errors
+    /// Why the change is not possible.
+    pub fn next_ring(&self, planned: &PlannedChange) -> Result<(Topology, ClusterConfig), String> {
+        let change = &planned.change;
         let Some(config) = &self.config else {
             return Err("the cluster is not initialized yet".to_owned());
         };
+        self.check_version(planned)?;
+        if change.is_empty() && !planned.rezones {
+            return Err(
+                "the change is empty: name a node to join, leave, remove or reweigh".to_owned(),
+            );
+        }
         self.check_nodes(change)?;
         let mut config = config.clone();
         if let Some(quorums) = &change.quorums {
@@ -48,6 +55,19 @@ impl ClusterState {
                 }
             }
         }
+        for on_ring in ring.values_mut().filter(|_| planned.rezones) {
+            if let Some(member) = self.members.get(&on_ring.node) {
+                on_ring.zone.clone_from(&member.info.zone);
+            }
+        }
+        if self.level >= levels::PLANS {
+            let former = self
+                .topology
+                .members
+                .iter()
+                .filter(|member| goes(member.node));
+            inherit_seeds(&mut ring, &change.join, former.collect());
+        }
         let mut topology = Topology {
             version: TopologyVersion(self.topology.version.0 + 1),
             members: ring.into_values().collect(),
@@ -55,7 +75,12 @@ impl ClusterState {
         self.assign_regions(change, &mut topology, &config)?;
         let config = self.without_lost_regions(&topology, config);
         if topology.members == self.topology.members && Some(&config) == self.config.as_ref() {
-            return Err("nothing would change: the ring already has this configuration".to_owned());
+            let cause = if change.is_empty() {
+                "restart the nodes with their new zones first"
+            } else {
+                "the ring already has this configuration"
+            };
+            return Err(format!("nothing would change: {cause}"));
         }
         match config.regions.is_empty() {
             true => self.check_size(&topology, &config)?,
@@ -72,13 +97,19 @@ impl ClusterState {
         Ok((topology, config))
     }
 
+    pub(super) fn check_version(&self, planned: &PlannedChange) -> Result<(), String> {
+        let present = self.topology.version;
+        match planned.ring_version {
+            Some(version) if version != present => Err(format!(
+                "the plan is for ring version {version}, but the ring has version {present}: make \
+                 the plan again"
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether every node of a change is where the change takes it from.
     fn check_nodes(&self, change: &RingChange) -> Result<(), String> {
-        if change.is_empty() {
-            return Err(
-                "the change is empty: name a node to join, leave, remove or reweigh".to_owned(),
-            );
-        }
         for node in &change.join {
             let Some(member) = self.members.get(node) else {
                 return Err(format!(
@@ -180,5 +211,47 @@ impl ClusterState {
             }
         }
         Ok(())
+    }
+}
+
+/// Gives each joiner the seed of a former member, so that it takes over that member's partitions.
+/// Members of the same zone and weight are paired first, and those of different regions never.
+fn inherit_seeds(
+    ring: &mut BTreeMap<NodeId, TopologyMember>,
+    joiners: &BTreeSet<NodeId>,
+    mut former: Vec<&TopologyMember>,
+) {
+    type Likeness = fn(&TopologyMember, &TopologyMember) -> bool;
+    let likenesses: [Likeness; 3] = [
+        |old, new| old.zone == new.zone && old.weight == new.weight,
+        |old, new| old.zone == new.zone,
+        |_, _| true,
+    ];
+    let mut unpaired = joiners.clone();
+    for is_alike in likenesses {
+        for new in ring.values_mut() {
+            let is_match = |old: &&TopologyMember| {
+                old.weight > 0 && new.weight > 0 && old.region == new.region && is_alike(old, new)
+            };
+            if unpaired.contains(&new.node)
+                && let Some(index) = former.iter().position(is_match)
+            {
+                new.placed_as = Some(former.remove(index).seed());
+                unpaired.remove(&new.node);
+            }
+        }
+    }
+    // A member that has left may join again, while its successor has its ID as the seed.
+    let others = ring
+        .values()
+        .filter(|member| !unpaired.contains(&member.node));
+    let mut taken = BTreeSet::from_iter(others.map(TopologyMember::seed));
+    for new in ring
+        .values_mut()
+        .filter(|member| unpaired.contains(&member.node))
+    {
+        while !taken.insert(new.seed()) {
+            new.placed_as = Some(NodeId(new.seed().0.wrapping_add(1)));
+        }
     }
 }

@@ -49,8 +49,35 @@ impl RingChange {
     }
 }
 
+/// A ring change with the parts that need feature level 16.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct PlannedChange {
+    /// The members, weights and quorums.
+    pub change: RingChange,
+    /// Whether each member gets the zone of its setting.
+    pub rezones: bool,
+    /// The change is refused unless the ring has this version.
+    pub ring_version: Option<TopologyVersion>,
+}
+
+impl From<RingChange> for PlannedChange {
+    fn from(change: RingChange) -> PlannedChange {
+        PlannedChange {
+            change,
+            ..PlannedChange::default()
+        }
+    }
+}
+
+/// What people are told of a change of the zones.
+const REZONE: &str = "apply the zone settings";
+
+/// The only change that is under way without naming anything is that of the zones.
 impl fmt::Display for RingChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_empty() {
+            return f.write_str(REZONE);
+        }
         let mut separator = "";
         for (what, nodes) in [
             ("join", &self.join),
@@ -233,6 +260,21 @@ pub enum Command {
         /// Its start number. The evidence of an earlier start is refused.
         boot: u64,
     },
+    /// Chooses the default keyspace.
+    SetDefaultKeyspace {
+        /// The keyspace.
+        chosen: super::DefaultKeyspace,
+        /// Whether it overrules an earlier choice.
+        replaces: bool,
+    },
+    /// Lets a Redis replica get a copy, unless a load has replaced its data.
+    AdmitRedisReplica(super::RedisLink),
+    /// Notes that a load has replaced a database in this epoch.
+    NoteReplacement(Epoch),
+    /// As [`Command::BeginTransition`], for a planned change.
+    BeginPlanned(RequestId, PlannedChange),
+    /// Notes values that a member's configuration has set.
+    Declare(Vec<super::Declaration>),
 }
 
 impl fmt::Display for Command {
@@ -253,6 +295,7 @@ impl fmt::Display for Command {
                 write!(f, "begin epoch {to}")
             }
             Command::BeginTransition { change, .. } => write!(f, "change the ring: {change}"),
+            Command::BeginPlanned(_, planned) => write!(f, "change the ring: {}", planned.change),
             Command::Ack { member, version } => {
                 write!(f, "{member} acknowledges ring {version}")
             }
@@ -295,6 +338,10 @@ impl fmt::Display for Command {
             Command::WithdrawDamage { member, .. } => write!(f, "{member} has an intact store"),
             Command::GrantRepair { member, .. } => write!(f, "grant a repair to {member}"),
             Command::MergeSettings(_) => write!(f, "store the cluster's settings"),
+            Command::SetDefaultKeyspace { chosen, .. } => write!(f, "default to {chosen:?}"),
+            Command::Declare(values) => write!(f, "note {} configured values", values.len()),
+            Command::AdmitRedisReplica(link) => write!(f, "admit the replica {:?}", link.address),
+            Command::NoteReplacement(epoch) => write!(f, "note a replacement in epoch {}", epoch.0),
             // What is kept of passwords is for no log.
             Command::SetUser { name, becomes, .. } => match becomes {
                 Some(_) => write!(f, "set user `{}`", name.escape_debug()),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ClusterState;
 use super::member::MemberView;
+use crate::binary;
 
 /// Before rings could change.
 const STATE_FORMAT_1: u8 = 1;
@@ -48,6 +49,10 @@ pub(super) const STATE_FORMAT_10: u8 = 10;
 /// Format 10 with the number of lossy ring changes behind it. Only where there are any.
 pub(super) const STATE_FORMAT_11: u8 = 11;
 
+/// Format 11 with the default keyspace, the Redis replicas, the size caps and the declarations
+/// behind it. Only where there are any.
+pub(super) const STATE_FORMAT_12: u8 = 12;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -74,45 +79,60 @@ impl ClusterState {
     ///
     /// # Errors
     /// Never for a state that `apply` built; the encoder's type says otherwise.
-    pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+    pub fn encode(&self) -> Result<Vec<u8>, binary::EncodeError> {
         let format = self.oldest_format();
-        let mut bytes = postcard::to_extend(self, vec![format])?;
+        let mut bytes = binary::with_prefix(&[format], self)?;
         if format >= STATE_FORMAT_3 {
-            bytes = postcard::to_extend(&self.past, bytes)?;
+            postcard::to_extend(&self.past, &mut bytes)?;
         }
         if format >= STATE_FORMAT_4 {
-            bytes = postcard::to_extend(&self.level, bytes)?;
+            postcard::to_extend(&self.level, &mut bytes)?;
         }
         if format >= STATE_FORMAT_5 {
-            bytes = postcard::to_extend(&self.access, bytes)?;
+            postcard::to_extend(&self.access, &mut bytes)?;
         }
         if format >= STATE_FORMAT_6 {
-            bytes = postcard::to_extend(&self.bounds, bytes)?;
+            postcard::to_extend(&self.bounds, &mut bytes)?;
         }
         if let (STATE_FORMAT_7, Some(load)) = (format, &self.load) {
-            bytes = postcard::to_extend(load, bytes)?;
+            postcard::to_extend(load, &mut bytes)?;
         }
         if format >= STATE_FORMAT_8 {
-            bytes = postcard::to_extend(&(&self.load, &self.last_backup, &self.repairs), bytes)?;
+            postcard::to_extend(&(&self.load, &self.last_backup, &self.repairs), &mut bytes)?;
         }
         if format >= STATE_FORMAT_9 {
-            bytes = postcard::to_extend(
+            postcard::to_extend(
                 &(&self.followers, &self.load_prefixes, &self.settings),
-                bytes,
+                &mut bytes,
             )?;
         }
         if format >= STATE_FORMAT_10 {
-            bytes = postcard::to_extend(&self.volatile_databases, bytes)?;
+            postcard::to_extend(&self.volatile_databases, &mut bytes)?;
         }
         if format >= STATE_FORMAT_11 {
-            bytes = postcard::to_extend(&self.lossy_changes, bytes)?;
+            postcard::to_extend(&self.lossy_changes, &mut bytes)?;
+        }
+        if format >= STATE_FORMAT_12 {
+            let fields = (
+                self.default_keyspace,
+                &self.redis_replicas,
+                &self.size_caps,
+                &self.declarations,
+            );
+            postcard::to_extend(&fields, &mut bytes)?;
         }
         Ok(bytes)
     }
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if self.lossy_changes > 0 {
+        if self.default_keyspace.is_some()
+            || self.redis_replicas != Default::default()
+            || !self.size_caps.is_empty()
+            || self.declarations != super::Declarations::default()
+        {
+            STATE_FORMAT_12
+        } else if self.lossy_changes > 0 {
             STATE_FORMAT_11
         } else if !self.volatile_databases.is_empty() {
             STATE_FORMAT_10
@@ -150,7 +170,7 @@ impl ClusterState {
         };
         let mut state = match format {
             STATE_FORMAT_1 => ClusterState::from(take::<StateFormat1>(&mut rest)?),
-            STATE_FORMAT_2..=STATE_FORMAT_11 => take(&mut rest)?,
+            STATE_FORMAT_2..=STATE_FORMAT_12 => take(&mut rest)?,
             _ => return Err(StateDecodeError::UnknownFormat(format)),
         };
         if format >= STATE_FORMAT_3 {
@@ -179,6 +199,14 @@ impl ClusterState {
         }
         if format >= STATE_FORMAT_11 {
             state.lossy_changes = take(&mut rest)?;
+        }
+        if format >= STATE_FORMAT_12 {
+            (
+                state.default_keyspace,
+                state.redis_replicas,
+                state.size_caps,
+                state.declarations,
+            ) = take(&mut rest)?;
         }
         if !rest.is_empty() {
             return damaged("trailing bytes");

@@ -1,7 +1,7 @@
 //! The feature levels at which the meaning of a command has changed.
 //!
 //! A node may replay entries that were committed at any level, and must reach the same state as
-//! the release that first applied them. So these stay, although they are below the floor.
+//! the release that first applied them. So these stay, also below the floor.
 
 use mds_types::FeatureLevel;
 
@@ -40,3 +40,16 @@ pub(super) const WITHDRAWN_DAMAGE: FeatureLevel = FeatureLevel(15);
 
 /// Ring changes that may have lost records are counted.
 pub(super) const LOSSY_CHANGES: FeatureLevel = FeatureLevel(15);
+
+/// The cluster stores its default keyspace and its Redis replicas, and members compare their logs.
+pub const SAFE_DEFAULTS: FeatureLevel = FeatureLevel(16);
+
+/// Front-ends answer each other's requests, and a sequencer runs `PUBLISH` and long scripts.
+pub const ONE_SERVER: FeatureLevel = FeatureLevel(16);
+
+/// A database can have a size cap, which refuses writes.
+pub const SIZE_CAPS: FeatureLevel = FeatureLevel(16);
+
+/// A ring change can move members to other zones, and depend on the ring's version. A joiner takes
+/// over the partitions of a member that goes in the same change.
+pub const PLANS: FeatureLevel = FeatureLevel(16);

@@ -22,6 +22,7 @@ mod access;
 mod backup;
 mod change;
 mod command;
+mod declarations;
 mod encoding;
 mod follower;
 pub mod levels;
@@ -29,6 +30,7 @@ mod limits;
 mod load;
 mod member;
 mod past;
+mod redis_replicas;
 mod regions;
 mod repair;
 mod settings;
@@ -51,18 +53,20 @@ pub use access::{
     Access, LEVEL_HOLD_USER, USER_BYTES_MAX, USER_CHANGED, USER_NAME_BYTES_MAX, USERS_MAX,
 };
 pub use backup::LastBackup;
-pub use command::{Command, NewMember, Response, RingChange};
+pub use command::{Command, NewMember, PlannedChange, Response, RingChange};
+pub use declarations::{Declaration, Declarations};
 pub use encoding::{StateDecodeError, encoded};
 pub use follower::Follower;
 pub use load::{LOAD_CHANGED, LOAD_NOTE_BYTES_MAX, Load};
 pub use mds_types::Quorums;
 pub use member::{MemberStage, MemberView};
 pub use past::{EPOCHS_SKIPPED, FORMER_MAX, Past};
+pub use redis_replicas::{RedisLink, RedisReplicas};
 pub use regions::check_first_regions;
 pub use repair::{
     Damage, Grant, Obstacle, REPAIR_INTERVAL_MS, Repair, RepairStage, Repairs, StoreReport,
 };
-pub use settings::{EventSetting, Settings};
+pub use settings::{DefaultKeyspace, EventSetting, Settings};
 pub use transition::{
     Blocker, REMOVED_MAX, REQUESTS_MAX, RequestFate, RequestRecord, Transition, WaitsFor,
 };
@@ -134,6 +138,19 @@ pub struct ClusterState {
     /// have been lost. Encoded behind the others, if it is not 0.
     #[serde(skip)]
     pub lossy_changes: u64,
+    /// `None` until it is chosen. Encoded behind the others, if it is.
+    #[serde(skip)]
+    pub default_keyspace: Option<DefaultKeyspace>,
+    /// The Redis replicas. Encoded behind the others, if there is anything.
+    #[serde(skip)]
+    pub redis_replicas: RedisReplicas,
+    /// The size limits that refuse writes. No database is in `bounds` too. Encoded behind the
+    /// others, if there are any.
+    #[serde(skip)]
+    pub size_caps: BTreeMap<u8, u64>,
+    /// What the members' configurations have set. Encoded behind the others, if there is anything.
+    #[serde(skip)]
+    pub declarations: Declarations,
 }
 
 impl ClusterState {
@@ -157,7 +174,10 @@ impl ClusterState {
             } => self.announce(member, *boot, *nonce, earlier),
             Command::AdvanceEpoch { to } => self.advance_epoch(*to, Hlc(0)),
             Command::AdvanceEpochWithFloor { to, floor } => self.advance_epoch(*to, *floor),
-            Command::BeginTransition { request, change } => self.begin_transition(*request, change),
+            Command::BeginTransition { request, change } => {
+                self.begin_transition(*request, &change.clone().into())
+            }
+            Command::BeginPlanned(request, planned) => self.begin_transition(*request, planned),
             Command::Ack { member, version } => self.ack(*member, *version),
             Command::Ready { member, version } => self.ready(*member, *version),
             Command::StepTransition { from, floor } => self.step_transition(*from, *floor),
@@ -201,6 +221,15 @@ impl ClusterState {
             Command::WithdrawDamage { member, boot } => self.withdraw_damage(*member, *boot),
             Command::GrantRepair { member, at_ms } => self.grant_repair(*member, *at_ms),
             Command::MergeSettings(change) => self.merge_settings(change),
+            Command::SetDefaultKeyspace { chosen, replaces } => {
+                self.set_default_keyspace(*chosen, *replaces)
+            }
+            Command::Declare(declarations) => {
+                self.declarations.add(declarations);
+                Response::Done
+            }
+            Command::AdmitRedisReplica(link) => self.redis_replicas.admit(link),
+            Command::NoteReplacement(epoch) => self.redis_replicas.note_replacement(*epoch),
             Command::SetUser { name, was, becomes } => {
                 self.set_user(name, was.as_deref(), becomes.as_deref())
             }

@@ -25,7 +25,27 @@ pub struct Settings {
     pub configured_events: BTreeMap<NodeId, u16>,
 }
 
+/// The keys that an HTTP request names if it has no parameter `db`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum DefaultKeyspace {
+    /// Those of the Cluster port. It also holds while none is chosen.
+    ClusterPort,
+    /// Those of database 0.
+    Database0,
+}
+
 impl ClusterState {
+    pub(super) fn set_default_keyspace(
+        &mut self,
+        chosen: DefaultKeyspace,
+        replaces: bool,
+    ) -> Response {
+        if replaces || self.default_keyspace.is_none() {
+            self.default_keyspace = Some(chosen);
+        }
+        Response::Done
+    }
+
     pub(super) fn merge_settings(&mut self, change: &Settings) -> Response {
         if self.level < levels::CLUSTER_SETTINGS {
             return Response::Refused("some members do not support cluster settings yet".into());
@@ -55,6 +75,32 @@ mod tests {
             assert_eq!(state.merge_settings(&change), Response::Done);
         }
         assert_eq!(state.settings, change(7, 1));
+        assert_eq!(ClusterState::decode(&state.encode().unwrap()), Ok(state));
+    }
+
+    #[test]
+    fn the_first_default_keyspace_stays_until_it_is_replaced() {
+        let mut state = ClusterState::default();
+        for (chosen, replaces, expected) in [
+            (
+                DefaultKeyspace::Database0,
+                false,
+                DefaultKeyspace::Database0,
+            ),
+            (
+                DefaultKeyspace::ClusterPort,
+                false,
+                DefaultKeyspace::Database0,
+            ),
+            (
+                DefaultKeyspace::ClusterPort,
+                true,
+                DefaultKeyspace::ClusterPort,
+            ),
+        ] {
+            state.set_default_keyspace(chosen, replaces);
+            assert_eq!(state.default_keyspace, Some(expected));
+        }
         assert_eq!(ClusterState::decode(&state.encode().unwrap()), Ok(state));
     }
 }

@@ -38,7 +38,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::member::MemberStage;
-use super::{ClusterState, Response, RingChange, levels};
+use super::{ClusterState, PlannedChange, Response, RingChange, levels};
 
 /// Requests whose outcome is remembered. A repetition of one that was forgotten is judged anew.
 pub const REQUESTS_MAX: usize = 64;
@@ -116,7 +116,7 @@ pub struct Blocker {
 
 fn hash_of(change: &RingChange) -> u64 {
     // Collections of integers always encode; were it otherwise, all changes would look alike.
-    xxh3_64(&postcard::to_extend(change, Vec::new()).unwrap_or_default())
+    xxh3_64(&postcard::to_vec(change).unwrap_or_default())
 }
 
 impl ClusterState {
@@ -205,10 +205,18 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn begin_transition(&mut self, request: RequestId, change: &RingChange) -> Response {
-        let asked = hash_of(change);
+    pub(super) fn begin_transition(
+        &mut self,
+        request: RequestId,
+        planned: &PlannedChange,
+    ) -> Response {
+        let change = &planned.change;
+        let asked = hash_of(change) ^ u64::from(planned.rezones);
         if let Some(known) = self.requests.iter().find(|known| known.request == request) {
             return repeated(known, asked);
+        }
+        if let Err(reason) = self.check_version(planned) {
+            return Response::Refused(reason);
         }
         if let Some(open) = &self.transition {
             return Response::NotYet(format!(
@@ -217,7 +225,7 @@ impl ClusterState {
                 open.request, open.stage
             ));
         }
-        let (topology, config) = match self.next_ring(change) {
+        let (topology, config) = match self.next_ring(planned) {
             Ok(next) => next,
             Err(reason) => return Response::Refused(reason),
         };

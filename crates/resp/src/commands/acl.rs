@@ -35,9 +35,23 @@ pub(super) fn refusal(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, s
         return None;
     }
     if call.conn.auth.user.is_none() {
+        if call.conn.client.is_sentinel_only {
+            return super::sentinel::refusal_without_login(call, spec);
+        }
         return Some(NOT_LOGGED_IN.into());
     }
     let words = words_of(call);
+    // Libraries probe for subcommands when they connect. Redis logs no denial for those.
+    if let Err(unknown) = spec.check(&words)
+        && super::absent::refusal(&format!(
+            "{}|{}",
+            spec.name,
+            super::shown(call.arg(1)).to_ascii_uppercase()
+        ))
+        .is_none()
+    {
+        return Some(unknown);
+    }
     refusal_of_words(call.now, call.conn, &mut call.shared.refusals, &words)
 }
 

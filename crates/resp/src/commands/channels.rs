@@ -1,13 +1,13 @@
 //! `SUBSCRIBE`, `PUBLISH` and their kin.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use mds_exec::Program;
 use mds_node::wire::Publish;
 use mds_types::limits::VALUE_BYTES_MAX;
 
-use super::{Action, Call, Planned, reply};
+use super::{Action, Call, Planned, is_one_server, keyed, reply, sentinel};
 use crate::connection::Conn;
+use crate::nodes::sync::counts_for;
 use crate::pubsub::subscriptions::SubscriptionKind;
 use crate::reply::Protocol;
 use crate::shared::Shared;
@@ -24,6 +24,7 @@ pub(crate) struct Listening {
 
 /// `SUBSCRIBE`, `PSUBSCRIBE` and `SSUBSCRIBE`.
 pub(super) fn subscribe(call: &mut Call<'_>, kind: SubscriptionKind) -> Planned {
+    sentinel::check_subscription(call)?;
     let bytes_max = call.shared.memory.untaken_bytes_max;
     let subscriptions = call.shared.subscriptions_of(call.conn);
     if subscriptions.bytes_with(call.command.args_from(1)) > bytes_max {
@@ -106,15 +107,45 @@ pub(crate) fn forget_listener(conn: &mut Conn, shared: &mut Shared) {
     }
 }
 
-/// `PUBLISH` and `SPUBLISH`. Other nodes have to take the message in one frame.
-pub(super) fn publish(call: &Call<'_>, spec: &Spec) -> Planned {
+/// Other nodes have to take a message in one frame.
+fn check_length(call: &Call<'_>) -> Result<(), String> {
     let bytes = call.arg(1).len() + call.arg(2).len();
     if bytes > VALUE_BYTES_MAX {
         return Err(format!(
             "ERR channel and message have {bytes} bytes, but the limit is {VALUE_BYTES_MAX}"
-        )
-        .into());
+        ));
     }
+    Ok(())
+}
+
+/// Whether the sequencer of the client's database can publish for it. A subscriber has to get its
+/// reply before its own message.
+pub(super) fn can_sequence(call: &Call<'_>) -> bool {
+    call.is_sequenced()
+        && is_one_server(call.view)
+        && call.conn.subscribed.is_empty()
+        && !call.conn.client.is_on_replica_port
+}
+
+/// The `PUBLISH` or `SPUBLISH` in hand, for a sequencer.
+pub(super) fn program_of(call: &Call<'_>) -> Result<Program, String> {
+    check_length(call)?;
+    Ok(Program::builtin(
+        (0..call.len()).map(|index| call.command.share(index)),
+    ))
+}
+
+/// `PUBLISH` and `SPUBLISH`. Behind commands in flight, the sequencer keeps the order.
+pub(super) fn publish(call: &Call<'_>, spec: &Spec) -> Planned {
+    if call.conn.hazards.is_busy() && can_sequence(call) {
+        let keys = vec![keyed::idle_key(call.now)];
+        return Ok(keyed::update(
+            keys,
+            program_of(call)?,
+            call.view.replicas_of_vote(),
+        ));
+    }
+    check_length(call)?;
     Ok(Action::Publish(Publish {
         channel: call.command.share(1),
         message: call.command.share(2),
@@ -142,29 +173,21 @@ pub(super) fn refusal(call: &Call<'_>, spec: &Spec) -> Option<Refusal> {
 }
 
 pub(super) fn pubsub(call: &mut Call<'_>) -> Planned {
-    let subscriptions = &call.shared.subscriptions;
-    let others = || {
-        call.shared
-            .peers
-            .remote_subscribers(call.conn.space, call.core)
-    };
-    let all = |kind| -> BTreeSet<&Bytes> {
-        let elsewhere = others().flat_map(|remote| remote.names(kind));
-        subscriptions.names(kind).chain(elsewhere).collect()
-    };
+    let listeners = &call.shared.subscriptions.counts;
+    let others = counts_for(call.conn.space, call.core);
+    let all = |kind| listeners.names(kind, &others);
     let names = |call: &Call<'_>, kind| -> Planned {
         call.expect_len(2..=3)?;
         let pattern = (call.len() == 3).then(|| call.arg(2));
         let names = all(kind).into_iter();
         let names = names.filter(|name| pattern.is_none_or(|it| glob::matches(it, name)));
-        reply(Reply::Array(names.cloned().map(Reply::Bulk).collect()))
+        reply(Reply::Array(names.map(Reply::Bulk).collect()))
     };
     let counts = |call: &Call<'_>, kind| {
         let mut counts = Vec::new();
         for index in 2..call.len() {
             let name = Bytes::copy_from_slice(call.arg(index));
-            let elsewhere: usize = others().map(|remote| remote.count(kind, &name)).sum();
-            let count = (subscriptions.count(kind, &name) + elsewhere) as i64;
+            let count = listeners.count(kind, &name, &others) as i64;
             counts.extend([Reply::Bulk(name), Reply::Integer(count)]);
         }
         reply(Reply::Array(counts))

@@ -1,17 +1,20 @@
-//! `CLIENT LIST`, `KILL` and `UNBLOCK`: which connections of this node are meant, and how one is
-//! shown.
+//! `CLIENT LIST`, `KILL` and `UNBLOCK`: which connections are meant, and how one is shown.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use bytes::Bytes;
+use mds_access::Users;
 use mds_commands::{Args, integer};
 use mds_node::api::Now;
 use mds_node::front::Endpoint;
+use mds_node::wire::FrontRequestKind;
 
-use super::{Action, Call, Planned, SYNTAX_ERROR, YES_OR_NO, acl, shown};
+use super::strings::words_of;
+use super::{Call, Planned, SYNTAX_ERROR, YES_OR_NO, acl, ask_all, shown};
 use crate::connection::Conn;
+use crate::nodes::requests::{Outcome, ToAllNodes};
 use crate::pubsub::subscriptions::SubscriptionKind;
 use crate::pubsub::tracking::Mode;
 
@@ -54,7 +57,7 @@ impl Filter {
     fn matches(&self, conn: &Conn, now: Now) -> bool {
         let has_all = |own: &str, wanted: &Bytes| wanted.iter().all(|it| own.contains(*it as char));
         match self {
-            Filter::Ids(ids) => ids.contains(&conn.id),
+            Filter::Ids(ids) => ids.contains(&conn.client.id),
             Filter::Address(address) => *address == conn.peer,
             Filter::LocalAddress(address) => *address == local_address(conn),
             Filter::Ip(ip) => {
@@ -84,8 +87,7 @@ impl Filter {
     }
 
     /// Reads a filter that takes one value. The name is in upper case, without `NOT-`.
-    fn parse(call: &Call<'_>, name: &[u8], at: usize) -> Result<Filter, Cow<'static, str>> {
-        let value = Bytes::copy_from_slice(call.arg(at));
+    fn parse(name: &[u8], value: Bytes, users: &Users) -> Result<Filter, Cow<'static, str>> {
         let at_least = |least: u64, what: &str| {
             let number = integer(&value)
                 .ok_or_else(|| format!("ERR {what} is not an integer or out of range"))?;
@@ -110,7 +112,7 @@ impl Filter {
                 b"master" | b"primary" => ClientType::Master,
                 _ => return Err(format!("ERR Unknown client type '{}'", shown(&value)).into()),
             }),
-            b"USER" => match call.shared.users.find(&value) {
+            b"USER" => match users.find(&value) {
                 Some(user) => Filter::User(user.name.clone()),
                 None => return Err(format!("ERR No such user '{}'", shown(&value)).into()),
             },
@@ -137,28 +139,34 @@ fn letters(value: Bytes, known: &[u8], what: &str) -> Result<Bytes, String> {
 pub(crate) struct Which {
     /// Each filter, and whether a connection has to match it or to fail it.
     filters: Vec<(Filter, bool)>,
-    /// Not this one.
-    but: Option<u64>,
+    /// Not the client that asks.
+    pub(crate) skips_me: bool,
 }
 
 impl Which {
     pub(crate) fn means(&self, conn: &Conn, now: Now) -> bool {
         let holds = |(filter, wanted): &(Filter, bool)| filter.matches(conn, now) == *wanted;
-        self.but != Some(conn.id) && self.filters.iter().all(holds)
+        self.filters.iter().all(holds)
     }
 
-    /// Reads the filters of the command in hand. `skips_me`: the default of `SKIPME`.
-    fn parse(call: &Call<'_>, mut skips_me: bool) -> Result<Which, Cow<'static, str>> {
-        let (mut which, mut index) = (Which::default(), 2);
-        while index < call.len() {
-            if index + 1 == call.len() {
+    /// Reads the words of a `CLIENT LIST` or a `CLIENT KILL`.
+    pub(crate) fn parse(words: &[Bytes], users: &Users) -> Result<Which, Cow<'static, str>> {
+        let mut which = Which::default();
+        if is_kill_by_address(words) {
+            which.add(Filter::Address(words[2].clone()), true);
+            return Ok(which);
+        }
+        which.skips_me = words.is(1, "KILL");
+        let mut index = 2;
+        while index < words.len() {
+            if index + 1 == words.len() {
                 return Err(SYNTAX_ERROR.into());
             }
-            let word = call.arg(index).to_ascii_uppercase();
+            let word = words[index].to_ascii_uppercase();
             let name = word.strip_prefix(b"NOT-").unwrap_or(&word);
             let wanted = name.len() == word.len();
             if name == b"ID" {
-                let ids = call.command.args_from(index + 1).map_while(integer);
+                let ids = words[index + 1..].iter().map_while(|id| integer(id));
                 let ids = ids.map(|id| u64::try_from(id).ok().filter(|id| *id > 0));
                 let ids: Option<Vec<u64>> = ids.collect();
                 let ids = ids.ok_or("ERR client-id should be greater than 0")?;
@@ -170,15 +178,17 @@ impl Which {
                 continue;
             }
             if word == b"SKIPME"
-                && let Some(is_yes) = call.choice(index + 1, YES_OR_NO)
+                && let Some(is_yes) = words.choice(index + 1, YES_OR_NO)
             {
-                skips_me = is_yes;
+                which.skips_me = is_yes;
             } else {
-                which.add(Filter::parse(call, name, index + 1)?, wanted);
+                which.add(
+                    Filter::parse(name, words[index + 1].clone(), users)?,
+                    wanted,
+                );
             }
             index += 2;
         }
-        which.but = skips_me.then_some(call.conn.id);
         Ok(which)
     }
 
@@ -195,28 +205,40 @@ impl Which {
     }
 }
 
+/// Whether it is the old form of `CLIENT KILL`, whose only argument is an address.
+fn is_kill_by_address(words: &[Bytes]) -> bool {
+    words.len() == 3 && words.is(1, "KILL")
+}
+
+/// Checks the filters of the command in hand, which each node then reads again.
+fn on_all_nodes(call: &Call<'_>, kind: FrontRequestKind, outcome: Outcome) -> Planned {
+    let words = words_of(call).to_vec();
+    Which::parse(&words, &call.shared.users)?;
+    ask_all(ToAllNodes::new(kind, outcome).with_words(words))
+}
+
 pub(super) fn list(call: &mut Call<'_>) -> Planned {
-    Ok(Action::ClientList(Which::parse(call, false)?))
+    on_all_nodes(call, FrontRequestKind::ListClients, Outcome::Lines)
 }
 
 pub(super) fn kill(call: &mut Call<'_>) -> Planned {
     acl::audit(call, "CLIENT KILL");
-    if call.len() > 3 {
-        return Ok(Action::ClientKill(Which::parse(call, true)?, false));
-    }
-    let mut which = Which::default();
-    which.add(Filter::Address(call.command.share(2)), true);
-    Ok(Action::ClientKill(which, true))
+    let outcome = if call.len() == 3 {
+        Outcome::Found
+    } else {
+        Outcome::Count
+    };
+    on_all_nodes(call, FrontRequestKind::KillClients, outcome)
 }
 
 pub(super) fn unblock(call: &mut Call<'_>) -> Planned {
     call.expect_len(3..=4)?;
-    let is_error = call.is(3, "ERROR");
-    if call.len() == 4 && !is_error && !call.is(3, "TIMEOUT") {
+    if call.len() == 4 && !call.is(3, "ERROR") && !call.is(3, "TIMEOUT") {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
     }
-    let id = call.integer(2)?.cast_unsigned();
-    Ok(Action::ClientUnblock { id, is_error })
+    call.integer(2)?;
+    let asked = ToAllNodes::new(FrontRequestKind::UnblockClient, Outcome::Count);
+    ask_all(asked.with_words(words_of(call).to_vec()))
 }
 
 fn local_address(conn: &Conn) -> String {
@@ -277,7 +299,7 @@ pub(crate) fn client_line(conn: &Conn, now: Now) -> String {
          ssub={} multi={queued} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} rbs=0 rbp=0 \
          obl=0 oll=0 omem={} tot-mem={} events={} cmd={} user={} redir={redirect} \
          resp={protocol} lib-name={} lib-ver={}\n",
-        conn.id,
+        conn.client.id,
         conn.peer,
         local_address(conn),
         text(&conn.client.name),

@@ -11,7 +11,7 @@ use mds_types::{ClusterConfig, Quorum};
 use super::channels::{forget_listener, is_bare_listener};
 use super::{
     Action, Answer, Call, Conn, NO_CLUSTER, NOT_AN_INTEGER, Planned, REDIS_VERSION, SYNTAX_ERROR,
-    YES_OR_NO, acl, clients, ok, reply, tracking,
+    YES_OR_NO, acl, clients, ok, reply, reply_when_synced, tracking,
 };
 use crate::connection::session::Consistency;
 use crate::connection::slots::Replies;
@@ -96,11 +96,26 @@ pub(super) fn timeout_ms(call: &Call<'_>, index: usize) -> Result<u64, &'static 
     u64::try_from(ms).map_err(|_| "ERR timeout is negative")
 }
 
-/// Never waits: a write is answered when W replicas hold it, and how many do then is the answer.
+/// Counts what `INFO` shows: a Redis replica, if one follows the cluster. Otherwise it never waits.
+/// A write is answered when W replicas hold it, and how many do then is the answer.
 pub(super) fn wait(call: &mut Call<'_>) -> Planned {
-    call.integer(1)?;
-    timeout_ms(call, 2)?;
-    Ok(Action::Answer(Answer::AckedReplicas))
+    let wanted = call.integer(1)?;
+    let timeout_ms = timeout_ms(call, 2)?;
+    let counts_replica = call.conn.sees_all_nodes() && !call.conn.client.is_on_replica_port;
+    if !counts_replica
+        || !call
+            .shared
+            .replica_links
+            .expects_replica(call.now, call.core)
+    {
+        return Ok(Action::Answer(Answer::AckedReplicas));
+    }
+    if wanted < 1 || call.conn.transaction.deferred.is_some() {
+        return reply(Reply::Integer(0));
+    }
+    // As in Redis, later commands wait too.
+    call.conn.waits.is_fenced = true;
+    Ok(Action::AwaitReplica((timeout_ms > 0).then_some(timeout_ms)))
 }
 
 pub(super) fn hello(call: &mut Call<'_>) -> Planned {
@@ -133,7 +148,7 @@ pub(super) fn hello(call: &mut Call<'_>) -> Planned {
         let after = AfterErrand::Greet(protocol, name);
         return Ok(acl::log_in(call, user, place + 1, after));
     }
-    if call.conn.auth.user.is_none() {
+    if call.conn.auth.user.is_none() && !call.conn.client.is_sentinel_only {
         return Err(NOT_LOGGED_IN.into());
     }
     call.conn.protocol = protocol;
@@ -145,13 +160,18 @@ pub(super) fn hello(call: &mut Call<'_>) -> Planned {
 
 /// What a client hears of whom it talks to.
 pub(crate) fn greeting(conn: &Conn) -> Reply {
+    let role = if conn.client.is_on_replica_port {
+        "replica"
+    } else {
+        "master"
+    };
     Reply::fields([
         ("server", Reply::text("redis")),
         ("version", Reply::text(REDIS_VERSION)),
         ("proto", Reply::Integer(conn.protocol.number())),
         ("id", Reply::Integer(client_id(conn))),
         ("mode", Reply::text(mode(conn))),
-        ("role", Reply::text("master")),
+        ("role", Reply::text(role)),
         ("modules", super::monitoring::modules()),
     ])
 }
@@ -166,7 +186,7 @@ pub(super) fn mode(conn: &Conn) -> &'static str {
 }
 
 fn client_id(conn: &Conn) -> i64 {
-    i64::try_from(conn.id).unwrap_or(i64::MAX)
+    i64::try_from(conn.client.id).unwrap_or(i64::MAX)
 }
 
 fn checked_name(name: &[u8]) -> Result<Bytes, Cow<'static, str>> {
@@ -255,7 +275,7 @@ fn tell_of_pause(call: &mut Call<'_>, command: &str) -> Planned {
         pause: call.shared.pause.news(call.now.mono_ns),
         ..News::default()
     });
-    ok()
+    reply_when_synced(Reply::Ok)
 }
 
 fn set_info(call: &mut Call<'_>) -> Planned {

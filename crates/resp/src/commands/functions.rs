@@ -1,38 +1,57 @@
 //! Functions: `FCALL`, and the libraries that they are in.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
-use mds_commands::{Args, Flags, Spec};
-use mds_exec::Policy;
+use mds_commands::{Args, Flags, Reply, Spec};
+use mds_exec::{Libraries, Policy, Script};
 
+use super::strings::words_of;
 use super::{Action, Call, Planned, keyed, scripts};
-use crate::jobs::{FunctionCall, Job, LibraryTask, OnLibraries};
+use crate::jobs::{Job, LibraryTask, OnLibraries};
 
-fn run(call: &Call<'_>, task: LibraryTask) -> Planned {
-    let job = OnLibraries::new(task, call.view.replicas_of_vote());
+fn run(call: &mut Call<'_>, task: LibraryTask) -> Planned {
+    // A call behind it must find what it has stored.
+    call.conn.waits.is_fenced = true;
+    let job = OnLibraries::new(task, call.view.replicas_of_vote(), scripts::bytes_max(call));
     Ok(Action::run(Job::Libraries(job)))
 }
 
-/// Calls a function; `FCALL_RO` one that never writes.
-pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
+/// The libraries for the `FCALL` in hand.
+pub(super) fn libraries<'a>(call: &'a Call<'_>) -> Result<&'a Libraries, Cow<'static, str>> {
+    call.shared.libraries.latest().map_err(|error| match error {
+        Reply::Error(why) => why.clone(),
+        _ => "ERR the function libraries cannot be read".into(),
+    })
+}
+
+/// The function in hand. `FCALL_RO` takes only one that never writes.
+pub(super) fn script_of(call: &Call<'_>, spec: &Spec) -> Result<Script, Cow<'static, str>> {
     let count = call.integer(2);
     let count = call.key_count(count.map_err(|_| "ERR Bad number of keys provided")?)?;
-    let own = |index| Bytes::copy_from_slice(call.arg(index));
-    let keys: Vec<Bytes> = (3..3 + count).map(own).collect();
-    keyed::check_slots(call, &keys)?;
-    let task = match call.conn.transaction.queue {
-        Some(_) => LibraryTask::Queue,
-        None => LibraryTask::Call,
-    };
-    let task = task(FunctionCall {
-        function: own(1),
-        keys,
-        arguments: (3 + count..call.len()).map(own).collect(),
-        is_read: spec.has(Flags::READONLY),
-        is_cluster: call.is_cluster(),
-        is_traced: scripts::is_traced(call),
-        user: call.conn.script_user(),
-    });
-    run(call, task)
+    let words = words_of(call);
+    let (keys, arguments) = words[3..].split_at(count);
+    keyed::check_slots(call, keys)?;
+    let found = libraries(call)?.find(call.arg(1));
+    let (library, function) = found.ok_or("ERR Function not found")?;
+    if !function.is_read() && spec.has(Flags::READONLY) {
+        return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+    }
+    if !function.is_read() && call.conn.client.is_on_replica_port {
+        return Err("READONLY Can not run script with write flag on readonly replica".into());
+    }
+    let name = Bytes::from(function.name.clone());
+    let script = Script::of_function(library.text.clone(), name, keys.into(), arguments.into());
+    Ok(scripts::for_client(
+        call,
+        script,
+        library.needs,
+        function.is_read(),
+    ))
+}
+
+pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
+    scripts::run(call, script_of(call, spec)?)
 }
 
 pub(super) fn function(call: &mut Call<'_>) -> Planned {
@@ -81,7 +100,7 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
     run(call, task)
 }
 
-fn list(call: &Call<'_>) -> Result<LibraryTask, std::borrow::Cow<'static, str>> {
+fn list(call: &Call<'_>) -> Result<LibraryTask, Cow<'static, str>> {
     let (mut pattern, mut with_text, mut index) = (None, false, 2);
     while index < call.len() {
         if call.is(index, "WITHCODE") && !with_text {

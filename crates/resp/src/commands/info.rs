@@ -11,7 +11,9 @@ use mds_node::memory::MemoryReport;
 use mds_types::NodeId;
 
 use super::replication::{OffsetReply, fields_of, link_view};
-use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, persistence, reply};
+use super::{
+    Action, Call, Planned, REDIS_VERSION, cluster, connection, replica_port, reply, sentinel,
+};
 use crate::jobs::{Census, Job};
 use crate::pubsub::subscriptions::SubscriptionKind;
 use crate::stats::key_counts::Keyspace;
@@ -37,8 +39,8 @@ const SECTIONS: [(&str, bool, Section); 12] = [
     }),
 ];
 
-/// Monitoring agents expect these fields. A node never forks or defragments, and has neither Redis'
-/// replication backlog nor its background saves.
+/// Monitoring agents expect these fields. A node never forks or defragments, and has no
+/// replication backlog.
 const CONSTANT_MEMORY: &str = "mem_clients_slaves:0\nmem_replication_backlog:0\n\
     active_defrag_running:0\nlazyfree_pending_objects:0\n";
 const CONSTANT_PERSISTENCE: &str = "rdb_last_bgsave_time_sec:-1\nrdb_current_bgsave_time_sec:-1\n\
@@ -55,7 +57,10 @@ const CONSTANT_CPU: &str = "used_cpu_sys_children:0.000000\nused_cpu_user_childr
 const KEYSPACE: &str = "Keyspace";
 
 pub(super) fn info(call: &mut Call<'_>) -> Planned {
-    if call.len() == 2 && call.is(1, "REPLICATION") {
+    if call.conn.auth.user.is_none() {
+        return reply(Reply::verbatim(sentinel::info(call).into()));
+    }
+    if call.len() == 2 && call.is(1, "REPLICATION") && !call.conn.client.is_on_replica_port {
         return OffsetReply::Info(ring(call)).plan(call);
     }
     let is_asked = |word: &str| (1..call.len()).any(|index| call.is(index, word));
@@ -74,7 +79,7 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
     let space = call.conn.space;
     let keyspace = call.shared.keyspaces.of(space);
     match call.view.config.as_ref() {
-        Some(config) if keyspace.is_due(call.now) || keyspace.is_awaited(call.now) => {
+        Some(config) if keyspace.is_due(call.now) => {
             let census = Census::new(space, config.partition_count, text, keyspace.clone());
             Ok(Action::run(Job::Census(Box::new(census))))
         }
@@ -193,7 +198,7 @@ fn memory(call: &Call<'_>) -> String {
         let _ = writeln!(text, "used_memory_dataset:{bytes}");
     }
     let maxmemory = super::config::maxmemory(call);
-    let bound = maxmemory.limit().map_or(0, |(bytes, _)| bytes);
+    let bound = maxmemory.bytes;
     let policy = maxmemory.policy;
     let clients = call.shared.memory.untaken_bytes;
     let _ = write!(
@@ -211,20 +216,17 @@ fn persistence(call: &Call<'_>) -> String {
         call.view.standing,
         MemberState::Active | MemberState::Waiting
     );
-    let is_durable = call.shared.config.settings.is_durable;
-    // Without `fsync = always` the number of unsynced changes is not known.
-    let unsaved = match is_durable {
-        true => "rdb_changes_since_last_save:0\n",
-        false => "",
-    };
+    let saves = *call.shared.config.rdb_file.saves();
+    let save_status = if saves.has_failed { "err" } else { "ok" };
     let write_status = if call.core.can_store() { "ok" } else { "err" };
     format!(
-        "loading:{}\nasync_loading:0\n{unsaved}rdb_bgsave_in_progress:0\nrdb_last_save_time:{}\n\
-         rdb_last_bgsave_status:ok\naof_enabled:1\naof_rewrite_in_progress:0\n\
+        "loading:{}\nasync_loading:0\nrdb_bgsave_in_progress:{}\nrdb_last_save_time:{}\n\
+         rdb_last_bgsave_status:{save_status}\naof_enabled:1\naof_rewrite_in_progress:0\n\
          aof_rewrite_scheduled:0\naof_last_bgrewrite_status:ok\n\
          aof_last_write_status:{write_status}\n{CONSTANT_PERSISTENCE}",
         u8::from(!ready),
-        persistence::saved_until_s(call),
+        u8::from(saves.is_running),
+        saves.last_s,
     )
 }
 
@@ -271,6 +273,9 @@ fn stats(call: &Call<'_>) -> String {
 
 /// What `ROLE` says, and how the cluster stands.
 fn replication(call: &Call<'_>) -> String {
+    if call.conn.client.is_on_replica_port {
+        return replica_port::info_fields(call) + &ring(call);
+    }
     fields_of(&link_view(call)) + &ring(call)
 }
 

@@ -10,13 +10,14 @@ use mds_commands::search::NEEDS_DATABASE;
 use mds_commands::{Args, Flags, Reply, Spec, Wait, WorkingSet};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op};
-use mds_types::ClusterConfig;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::slot_of;
+use mds_types::{ClusterConfig, Quorum};
 
 use super::strings::words_of;
 use super::{Access, Action, Call, Planned, Then, reply};
 use crate::jobs::{Blocked, Job, Search, Snapshot};
+use crate::pipeline::hazards::may_have_tag;
 
 /// What Redis Cluster says of keys that it cannot use together.
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -89,8 +90,12 @@ pub(super) fn search(call: &Call<'_>, spec: &'static Spec) -> Planned {
 /// # Errors
 /// The keys of a Paxos round for it, if it uses keys after all, publishes, searches, or takes
 /// long.
-pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec<Bytes>> {
-    let mut db = WorkingSet::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
+pub(crate) fn run_without_keys(
+    now: Now,
+    seed: u64,
+    program: &Program,
+) -> Result<Reply, Vec<Bytes>> {
+    let mut db = WorkingSet::new(now.wall_ms(), VALUE_BYTES_MAX, seed);
     let said = program.run_within(&mut db, &mut { Allowance::BRIEF });
     if !db.missing().is_empty() {
         return Err(db.missing().to_vec());
@@ -100,7 +105,7 @@ pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec
 }
 
 /// An unused key, for a Paxos round that has no other.
-fn idle_key(now: Now) -> Bytes {
+pub(crate) fn idle_key(now: Now) -> Bytes {
     format!("\0script:{}", now.mono_ns).into()
 }
 
@@ -125,20 +130,24 @@ pub(crate) fn check_one_slot(keys: &[Bytes]) -> Result<(), &'static str> {
     }
 }
 
-/// Whether a command of the Cluster port that accepts keys of any slots runs as one step: it has
-/// several keys in one slot, and the quorums are the cluster's and are majorities.
+/// Whether a command of the Cluster port that accepts keys of any slots runs as one step.
 pub(super) fn are_atomic(call: &Call<'_>, keys: &[Bytes]) -> bool {
+    keys.iter().any(|key| *key != keys[0]) && check_one_slot(keys).is_ok() && is_linearizable(call)
+}
+
+/// Whether a connection's quorums are at least majorities, and Paxos is on.
+pub(super) fn is_linearizable(call: &Call<'_>) -> bool {
     let chosen = call.conn.session.consistency;
-    let has_majorities = |it: &ClusterConfig| {
-        let is_local = [it.r(), it.w()].contains(&mds_types::Quorum::Local);
-        it.read_quorum.min(it.write_quorum) > it.replicas / 2
-            && !(is_local && it.regions.replicas.len() > 1)
+    let has_majorities = |config: &ClusterConfig| {
+        let is_majority = |quorum| match quorum {
+            Quorum::Count(count) => count > config.replicas / 2,
+            Quorum::Local => config.regions.replicas.len() <= 1,
+            Quorum::Each => true,
+        };
+        is_majority(chosen.read_quorum.unwrap_or(config.r()))
+            && is_majority(chosen.write_quorum.unwrap_or(config.w()))
     };
-    keys.iter().any(|key| *key != keys[0])
-        && check_one_slot(keys).is_ok()
-        && chosen.read_quorum.or(chosen.write_quorum).is_none()
-        && call.view.config.as_ref().is_some_and(has_majorities)
-        && call.core.has_paxos()
+    call.view.config.as_ref().is_some_and(has_majorities) && call.core.has_paxos()
 }
 
 /// Refuses a command that may find keys of other slots while it runs, as a Redis Cluster does.
@@ -154,7 +163,9 @@ pub(super) fn update(keys: Vec<Bytes>, program: Program, replicas: u8) -> Action
     Action::Ask {
         key: keys[0].clone(),
         access: match keys.len() {
-            1 if !program.finds_keys() && !may_publish(&program) => Access::Write,
+            _ if program.finds_keys() || may_publish(&program) => Access::Everything,
+            1 if may_have_tag(&keys[0]) => Access::Round,
+            1 => Access::Write,
             _ => Access::Everything,
         },
         op: Op::Update { keys, program },

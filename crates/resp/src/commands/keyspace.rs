@@ -18,7 +18,7 @@ const SCAN_COUNT: usize = 10;
 
 /// Deletes each key once, however often it is named: the number returned is that of keys deleted.
 pub(super) fn del(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
-    if !call.is_cluster() {
+    if !call.is_cluster() || call.len() == 2 && keyed::is_linearizable(call) {
         return keyed::run(call, spec);
     }
     let keys: BTreeSet<Bytes> = call
@@ -99,7 +99,9 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
 }
 
 pub(super) fn randomkey(call: &mut Call<'_>) -> Planned {
-    let job = RandomKey::new(call.partitions_seen()?, call.shared.random.draw());
+    let partitions = call.partitions_seen()?;
+    let ranges = call.shared.key_ranges.of(call.conn.space, partitions);
+    let job = RandomKey::new(ranges, call.shared.random.draw());
     Ok(Action::run(Job::RandomKey(job)))
 }
 

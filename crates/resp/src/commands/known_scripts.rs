@@ -10,7 +10,7 @@ use mds_exec::Needs;
 
 /// Bytes of all texts together, at most. Beyond it, those that were not used for longest are
 /// forgotten.
-pub const SCRIPTS_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const SCRIPTS_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// What a script counts for besides its text.
 const OVERHEAD_BYTES: usize = 256;

@@ -30,6 +30,7 @@ pub(crate) mod known_scripts;
 mod monitoring;
 mod object;
 mod persistence;
+mod replica_port;
 mod replication;
 mod scripts;
 mod sentinel;
@@ -43,16 +44,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
+use mds_cluster::state::levels;
 use mds_commands::{
     Args, Flags, NOT_AN_INTEGER, OUT_OF_MEMORY, Reply, SYNTAX_ERROR, Spec, all, find_public,
     wrong_number,
 };
 use mds_exec::Program;
 use mds_node::api::{Change, Now, Op, Submit};
+use mds_node::wire::FrontRequestKind;
 
 use crate::codec::Command;
 use crate::connection::Conn;
 use crate::jobs::{Gather, GatherKind, Job, Snapshot};
+use crate::nodes::requests::{Outcome, ToAllNodes};
 use crate::pipeline::action::{Action, Then};
 use crate::pipeline::answer::Answer;
 use crate::pipeline::hazards::Access;
@@ -65,11 +69,11 @@ pub(super) use clients::{Which, client_line};
 pub(super) use cluster::host_and_port;
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
-pub(crate) use keyed::{check_one_slot, each_once, run_without_keys};
+pub(crate) use keyed::{check_one_slot, each_once, idle_key, run_without_keys};
 pub(crate) use replication::OffsetReply;
 pub(crate) use scripts::plan_question;
-pub(crate) use tracking::read_by_script;
-pub(crate) use transactions::{Queue, Watch, begin_watch, enqueue_function, execute, watched};
+pub(crate) use tracking::{NO_REDIRECT, WantedTracking, read_by_script};
+pub(crate) use transactions::{Queue, Watch, begin_watch, execute, watched};
 
 /// The Redis version whose behaviour and texts are followed; clients read it to know what they may
 /// use.
@@ -188,6 +192,23 @@ fn ok() -> Planned {
     reply(Reply::Ok)
 }
 
+fn ask_all(asked: ToAllNodes) -> Planned {
+    Ok(Action::AskAllNodes(Box::new(asked)))
+}
+
+/// This reply, once the other nodes have the news of the command in hand.
+fn reply_when_synced(reply: Reply) -> Planned {
+    ask_all(ToAllNodes::new(
+        FrontRequestKind::Sync,
+        Outcome::Known(Answer::Reply(reply)),
+    ))
+}
+
+/// Whether all nodes have the features that make them look like one server.
+pub(crate) fn is_one_server(view: &ClusterView) -> bool {
+    view.level >= levels::ONE_SERVER
+}
+
 fn gather(kind: GatherKind, keys: Vec<Bytes>) -> Planned {
     Ok(Action::run(Job::Gather(Gather::new(kind, keys))))
 }
@@ -203,18 +224,19 @@ fn gather_reads(call: &Call<'_>, spec: &'static Spec, kind: GatherKind) -> Plann
     Ok(Action::run(Job::Snapshot(snapshot)))
 }
 
-/// Writes keys in one step if they are in one slot, and otherwise each by itself. Keyspace events
-/// depend on what was there before, which only a Paxos round knows.
+/// Writes keys in one step if they are in one slot, and otherwise each by itself. The reply of
+/// `DEL` and keyspace events depend on what was there before, which only a Paxos round knows.
 fn gather_writes(call: &Call<'_>, kind: GatherKind, keys: Vec<Bytes>) -> Planned {
     let events = call.core.events();
     let is_voted = match kind {
-        GatherKind::Delete => events.tells(Change::Generic),
+        GatherKind::Delete => events.tells(Change::Generic) || keyed::is_linearizable(call),
         _ => events.tells(Change::New),
     };
     let (is_atomic, replicas) = (keyed::are_atomic(call, &keys), call.view.replicas_of_vote());
     let mut gather = Gather::new(kind, keys);
     gather.voted = is_voted.then_some(replicas);
     gather.atomic = is_atomic.then_some(replicas);
+    gather.has_rounds = is_voted || is_atomic;
     Ok(Action::run(Job::Gather(gather)))
 }
 
@@ -237,6 +259,9 @@ pub(super) fn name_of(begun: Begun) -> &'static str {
 pub(super) fn plan(call: &mut Call<'_>) -> Action {
     call.conn.auth.is_user_changed = false;
     call.conn.slots.next_command();
+    // An invalidation may arrive before the copy has the change.
+    call.conn.session.allows_stale =
+        call.conn.client.is_on_replica_port && call.conn.caching.tracking.is_none();
     let action = plan_alone(call);
     if call.conn.caching.tracking.is_some() {
         tracking::note_read(call, &action);
@@ -294,7 +319,9 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         true => acl::refusal(call, spec)
             .or_else(|| replication::refusal(call, spec))
             .or_else(|| channels::refusal(call, spec))
-            .or_else(|| sentinel::refusal(call, spec)),
+            .or_else(|| sentinel::refusal(call, spec))
+            .or_else(|| replica_port::refusal(call, row))
+            .or_else(|| persistence::lack_of_replicas(call, row)),
         false => Some(wrong_number(row.name)),
     };
     if let Some(why) = refusal {

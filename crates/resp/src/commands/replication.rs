@@ -205,7 +205,7 @@ impl OffsetReply {
 
 /// A replica has only the databases, so the Cluster port shows none.
 pub(super) fn link_view(call: &Call<'_>) -> LinkView {
-    if call.is_cluster() || call.conn.client.is_sentinel_only {
+    if !call.conn.sees_all_nodes() || call.conn.client.is_on_replica_port {
         return LinkView::default();
     }
     call.shared.replica_links.view_without_waiting(call.core)
@@ -215,6 +215,9 @@ pub(super) fn link_view(call: &Call<'_>) -> LinkView {
 pub(super) fn role(call: &mut Call<'_>) -> Planned {
     if call.conn.client.is_sentinel_only {
         return super::sentinel::role(call);
+    }
+    if call.conn.client.is_on_replica_port {
+        return reply(super::replica_port::role(call));
     }
     OffsetReply::Role.plan(call)
 }

@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use mds_commands::{Args, Flags, Handler, Reply, Spec, find_public};
-use mds_exec::{Program, SAMPLE_KEYS, Script};
+use mds_exec::{Needs, Program, Script};
 use mds_node::wire::{News, Publish};
 
 use super::strings::words_of;
-use super::{Action, Call, Planned, connection, handlers, keyed, ok, reply};
-use crate::jobs::{Job, ScriptQueries, Walk, WalkKind};
+use super::{
+    Action, Call, Planned, connection, handlers, is_one_server, keyed, ok, reply, reply_when_synced,
+};
+use crate::jobs::{Job, RandomKey, ScriptQueries};
 use crate::pipeline::answer::Answer;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
@@ -30,20 +32,41 @@ pub(super) fn script_of(
     let words = words_of(call);
     let (keys, arguments) = words[3..].split_at(count);
     keyed::check_slots(call, keys)?;
+    mds_exec::check_length(&text, bytes_max(call))?;
     let script = Script::new(text.clone(), keys.into(), arguments.into())?;
     let hash = hash.unwrap_or_else(|| call.shared.scripts.add(&text));
-    let script = match call.shared.scripts.needs(&hash) {
-        Some(needs) => script.with_needs(needs),
-        None => script,
-    };
-    let script = match &call.conn.script_user() {
-        Some(user) => script.given_by(user),
-        None => script,
-    };
-    Ok(match spec.has(Flags::READONLY) {
-        true => script.read_only(),
-        false => script,
+    let needs = call.shared.scripts.needs(&hash);
+    let needs = needs.unwrap_or_else(|| script.needs());
+    let is_read = spec.has(Flags::READONLY) || call.conn.client.is_on_replica_port;
+    Ok(for_client(call, script, needs, is_read))
+}
+
+/// The longest script or library that all nodes take.
+pub(super) fn bytes_max(call: &Call<'_>) -> usize {
+    if is_one_server(call.view) {
+        mds_exec::SCRIPT_BYTES_MAX
+    } else {
+        mds_exec::SCRIPT_BYTES_MAX_AT_LEVEL_15
+    }
+}
+
+/// A script with those of its `needs` that this node has to answer.
+pub(super) fn with_needs(call: &Call<'_>, script: Script, needs: Needs) -> Script {
+    let is_sequenced = call.is_sequenced() && is_one_server(call.view);
+    script.with_needs(if is_sequenced {
+        needs.at_sequencer()
+    } else {
+        needs
     })
+}
+
+/// As [`with_needs`], and with the rights of the client.
+pub(super) fn for_client(call: &Call<'_>, script: Script, needs: Needs, is_read: bool) -> Script {
+    let mut script = with_needs(call, script, needs);
+    if let Some(user) = &call.conn.script_user() {
+        script = script.given_by(user);
+    }
+    if is_read { script.read_only() } else { script }
 }
 
 /// Whether the scripts of the command in hand return their calls: for a monitor, or because their
@@ -54,9 +77,13 @@ pub(super) fn is_traced(call: &Call<'_>) -> bool {
     is_cached || !call.shared.monitors.ids.is_empty()
 }
 
-/// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
 pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let script = script_of(call, spec)?;
+    run(call, script)
+}
+
+/// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
+pub(super) fn run(call: &mut Call<'_>, script: Script) -> Planned {
     let mut keys = script.keys_to_load();
     let is_read = script.is_read();
     let program = Program::from(script);
@@ -66,7 +93,7 @@ pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
         return Ok(Action::run(Job::ScriptQueries(queries)));
     }
     if keys.is_empty() {
-        keys = match keyed::run_without_keys(call.now, &program) {
+        keys = match keyed::run_without_keys(call.now, call.shared.random.draw(), &program) {
             Ok(said) => return reply(said),
             Err(keys) => keys,
         };
@@ -92,10 +119,11 @@ pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
                 message: Bytes::new(),
                 is_sharded: spec.handler == Handler::Spublish,
             };
-            let peers = &call.shared.peers;
-            let elsewhere = peers.receivers(&message, call.conn.space, call.core);
-            let here = call.shared.subscriptions.receivers(&message).len();
-            reply(Reply::length(here + elsewhere))
+            reply(Reply::length(call.shared.receivers(
+                &message,
+                call.conn.space,
+                call.core,
+            )))
         }
         _ if !spec.is_question() || !spec.resolve(call.arg(1)).takes(call.len()) => {
             reply(unexpected())
@@ -109,8 +137,11 @@ pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
             Err(format!("ERR a script can call {name} only on the single-Redis port").into())
         }
         Handler::RandomKey => {
-            let sample = WalkKind::Sample(SAMPLE_KEYS, call.shared.random.draw());
-            return Err(Box::new(Job::Walk(Walk::new(sample, 0, 1))));
+            let job = RandomKey::new(
+                call.shared.key_ranges.of(call.conn.space, 1),
+                call.shared.random.draw(),
+            );
+            return Err(Box::new(Job::RandomKey(job.for_script())));
         }
         _ => handlers::run(call, spec),
     };
@@ -125,12 +156,13 @@ pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
 pub(super) fn script(call: &mut Call<'_>) -> Planned {
     if call.is(1, "LOAD") {
         let text = call.command.share(2);
+        mds_exec::check_length(&text, bytes_max(call))?;
         mds_exec::check(&text)?;
         call.shared.peers.outgoing.push(News {
             scripts: vec![text.clone()],
             ..News::default()
         });
-        reply(Reply::string(call.shared.scripts.load(&text)))
+        reply_when_synced(Reply::string(call.shared.scripts.load(&text)))
     } else if call.is(1, "EXISTS") {
         let hashes = call.command.args_from(2).map(hash_of);
         let known = hashes.map(|hash| Reply::Integer(call.shared.scripts.has(&hash).into()));
@@ -148,9 +180,9 @@ pub(super) fn script(call: &mut Call<'_>) -> Planned {
             forgets_scripts: true,
             ..News::default()
         });
-        ok()
+        reply_when_synced(Reply::Ok)
     } else if call.is(1, "KILL") {
-        // None runs for longer than a second.
+        // A script ends at its time limit, and holds up no command of this kind.
         Err("NOTBUSY No scripts in execution right now.".into())
     } else {
         call.other_subcommand()

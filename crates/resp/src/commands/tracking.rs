@@ -7,12 +7,19 @@ use bytes::Bytes;
 use mds_access::Asked;
 use mds_commands::{Args, Flags, Handler, Reply, find_public};
 use mds_exec::Trace;
+use mds_node::api::Now;
+use mds_node::wire::FrontRequestKind;
+use mds_types::NodeId;
 
 use super::strings::words_of;
-use super::{Action, Call, Planned, SYNTAX_ERROR, YES_OR_NO, ok, reply, scripts, shown};
+use super::{Action, Call, Planned, SYNTAX_ERROR, YES_OR_NO, ask_all, ok, reply, scripts, shown};
+use crate::connection::Conn;
 use crate::connection::space::Space;
+use crate::nodes::requests::{Outcome, ToAllNodes};
+use crate::pubsub::invalidations::Trackers;
 use crate::pubsub::tracking::{Mode, PREFIXES_MAX, ReadKeys};
 
+pub(crate) const NO_REDIRECT: &str = "ERR The client ID you want redirect to does not exist";
 const BOTH_MODES: &str = "ERR You can't specify both OPTIN mode and OPTOUT mode";
 const NOT_WITH_PREFIXES: &str = "ERR OPTIN and OPTOUT are not compatible with BCAST";
 const NO_PREFIXES: &str = "ERR PREFIX option requires BCAST mode to be enabled";
@@ -37,11 +44,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
     while index < call.len() {
         if call.is(index, "REDIRECT") && index + 1 < call.len() {
             index += 1;
-            let other = u64::try_from(call.integer(index)?).unwrap_or(u64::MAX);
-            if !call.shared.open_ids.contains(&other) {
-                return Err("ERR The client ID you want redirect to does not exist".into());
-            }
-            redirect = Some(other);
+            redirect = Some(u64::try_from(call.integer(index)?).unwrap_or(u64::MAX));
         } else if call.is(index, "PREFIX") && index + 1 < call.len() {
             index += 1;
             prefixes.push(Bytes::copy_from_slice(call.arg(index)));
@@ -81,12 +84,48 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
         (None, Mode::Prefixes(_)) => joined(&[], prefixes)?,
         (_, mode) => mode,
     };
-    // Invalidations that are due stay so.
-    let tracking = call.conn.caching.tracking.get_or_insert_default();
-    (tracking.mode, tracking.next, tracking.is_broken) = (mode, None, false);
-    (tracking.is_noloop, tracking.redirect) = (is_noloop, redirect);
-    call.shared.trackers.add(call.now, call.conn.id);
+    let wanted = WantedTracking {
+        mode,
+        is_noloop,
+        redirect,
+    };
+    let is_here = |client: &u64| call.shared.open_ids.contains(client);
+    if let Some(client) = redirect.filter(|client| !is_here(client)) {
+        call.conn.waits.is_fenced = true;
+        let outcome = Outcome::Tracking(Box::new(wanted));
+        return ask_all(ToAllNodes::new(FrontRequestKind::Redirect, outcome).with_number(client));
+    }
+    wanted.begin(call.now, call.conn, &mut call.shared.trackers, None);
     ok()
+}
+
+/// The options of a `CLIENT TRACKING ON`.
+#[derive(Debug)]
+pub(crate) struct WantedTracking {
+    mode: Mode,
+    is_noloop: bool,
+    redirect: Option<u64>,
+}
+
+impl WantedTracking {
+    /// `node`: another node that has the client to which it redirects.
+    pub(crate) fn begin(
+        self,
+        now: Now,
+        conn: &mut Conn,
+        trackers: &mut Trackers,
+        node: Option<NodeId>,
+    ) {
+        // Invalidations that are due stay so.
+        let tracking = conn.caching.tracking.get_or_insert_default();
+        tracking.mode = self.mode;
+        tracking.next = None;
+        tracking.is_broken = false;
+        tracking.is_noloop = self.is_noloop;
+        tracking.redirect = self.redirect;
+        tracking.redirect_node = node;
+        trackers.add(now, conn.id);
+    }
 }
 
 /// The prefixes that a client has named, and those that it names now.

@@ -4,6 +4,7 @@
 //! that no vote can run make its [epilogue](crate::pipeline::deferred).
 
 mod flushes;
+mod listings;
 mod recheck;
 
 use std::borrow::Cow;
@@ -18,7 +19,10 @@ use mds_node::api::{Now, Outcome, RequestError};
 use mds_types::{Hlc, Version};
 
 use self::flushes::QueuedFlush;
-use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
+use self::listings::QueuedListing;
+use super::{
+    Action, Call, Planned, Then, channels, connection, functions, keyed, ok, reply, scripts,
+};
 use crate::connection::Conn;
 use crate::connection::space::Space;
 use crate::jobs::{GatherKind, Job, ScriptQueries};
@@ -55,7 +59,9 @@ pub(crate) struct Queue {
     selected: Option<Space>,
     /// Those that are no part of the vote, with their places among all.
     deferred: Vec<(usize, DeferredStep)>,
-    /// A deferred command that reads keys: it would see the writes that follow it.
+    /// Those among them that join the vote if a write follows.
+    listings: Vec<QueuedListing>,
+    /// Another deferred command that reads keys: it would see the writes that follow it.
     looking: Option<&'static str>,
     /// A deferred command that deletes keys: the commands that follow it would see them.
     flushing: Option<&'static str>,
@@ -122,10 +128,12 @@ impl Queue {
         !self.scripts.is_empty()
     }
 
-    /// Whether its `EXEC` needs one request and nothing else.
-    pub(crate) fn is_one_request(&self) -> bool {
+    /// Whether its `EXEC` needs one request and nothing else. `orders_reads`: a read goes to the
+    /// sequencer too.
+    pub(crate) fn is_one_request(&self, orders_reads: bool) -> bool {
         let asks = |program: &Program| program.needs() != Needs::default();
-        self.deferred.is_empty() && self.writes && !self.commands.iter().any(asks)
+        let is_ordered = self.writes || orders_reads && !self.keys.is_empty();
+        self.deferred.is_empty() && is_ordered && !self.commands.iter().any(asks)
     }
 
     /// Counts another command of so many bytes.
@@ -175,6 +183,9 @@ impl Queue {
         if *self.space.get_or_insert(space) != space {
             return Err("ERR a transaction can use the keys of one database only".into());
         }
+        if writes {
+            self.order_listings();
+        }
         if let Some(name) = self.looking.filter(|_| writes) {
             return Err(format!("ERR a write cannot follow {name} in a transaction").into());
         }
@@ -214,10 +225,9 @@ impl Queue {
     ) -> Result<(), Cow<'static, str>> {
         match script {
             Ok(script) => {
-                let index = self.commands.len();
                 let keys = (script.keys_to_load(), !script.is_read());
                 self.put(space, script.into(), keys)?;
-                self.scripts.insert(index, given_by);
+                self.scripts.insert(self.commands.len() - 1, given_by);
                 Ok(())
             }
             Err(why) if why == keyed::CROSS_SLOT => Err(why),
@@ -293,10 +303,6 @@ pub(super) fn unwatch(call: &mut Call<'_>) -> Planned {
 
 /// Keeps a command for `EXEC`.
 pub(super) fn enqueue(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
-    if spec.handler == Handler::Fcall {
-        call.conn.waits.is_fenced = true;
-        return functions::fcall(call, spec);
-    }
     let mut queue = call.conn.transaction.queue.take().unwrap_or_default();
     let put = put_into(&mut queue, call, spec);
     call.conn.transaction.queue = Some(queue);
@@ -316,27 +322,43 @@ fn put_into(
     };
     // Other mistakes in a script fail that command only, as in Redis. A limit fails them all.
     match spec.handler {
-        Handler::Eval => mds_exec::check_length(&call.command.share(1))?,
+        Handler::Eval => mds_exec::check_length(call.arg(1), scripts::bytes_max(call))?,
+        Handler::Fcall => drop(functions::libraries(call)?),
         Handler::Script if call.is(1, "LOAD") => {
-            mds_exec::check_length(&call.command.share(2))?;
+            mds_exec::check_length(call.arg(2), scripts::bytes_max(call))?;
         }
         _ => {}
     }
     match spec.handler {
-        Handler::Eval | Handler::EvalSha => {
+        Handler::Eval | Handler::EvalSha | Handler::Fcall => {
             // The script's permissions depend on the database that the queue has selected.
             call.conn.space = queue.selected.unwrap_or(space);
-            let script = scripts::script_of(call, spec);
+            let script = match spec.handler {
+                Handler::Fcall => functions::script_of(call, spec),
+                _ => scripts::script_of(call, spec),
+            };
             call.conn.space = space;
             return queue.put_script(space, name, script);
         }
         Handler::Select => queue.selected = connection::selected(call).ok().or(queue.selected),
         Handler::Client if call.is(1, "REPLY") => return refusal(),
+        Handler::Publish | Handler::Spublish
+            if queue.deferred.is_empty() && channels::can_sequence(call) =>
+        {
+            let program = channels::program_of(call)?;
+            queue.admit(program.bytes())?;
+            queue.writes = true;
+            queue.commands.push(program);
+            return Ok(());
+        }
         Handler::Script
             if call.is(1, "LOAD") && mds_exec::check(&call.command.share(2)).is_ok() =>
         {
             // The commands behind it may name it.
             call.shared.scripts.add(&call.command.share(2));
+        }
+        _ if matches!(name, "DBSIZE" | "KEYS" | "SCAN") && queue.takes_listing(space) => {
+            return queue.put_listing(call, name);
         }
         _ if spec.has(Flags::DEFERRED) => {
             let reads = row.has(Flags::READONLY) && spec.handler != Handler::Lolwut;
@@ -357,26 +379,6 @@ fn put_into(
         }
     }
     queue.defer(DeferredStep::Command(call.command.clone()))
-}
-
-/// Keeps a function for `EXEC` that was looked up, unless that has failed with a reply.
-pub(crate) fn enqueue_function(
-    conn: &mut Conn,
-    found: Result<Result<Script, String>, Reply>,
-) -> Reply {
-    let Some(queue) = &mut conn.transaction.queue else {
-        return QUEUED;
-    };
-    let put = found.and_then(|script| {
-        queue
-            .put_script(
-                conn.space,
-                conn.client.last_command.unwrap_or("NULL"),
-                script.map_err(Cow::from),
-            )
-            .map_err(Reply::Error)
-    });
-    put.inspect_err(|_| break_off(conn)).err().unwrap_or(QUEUED)
 }
 
 /// A command after `MULTI` was wrong.
@@ -416,7 +418,7 @@ pub(crate) fn begin_watch(conn: &mut Conn, space: Space, key: Bytes, was: Watche
 }
 
 /// What is to be done for `EXEC`.
-pub(crate) fn execute(now: Now, conn: &mut Conn, queue: Queue, replicas: u8) -> Action {
+pub(crate) fn execute(now: Now, seed: u64, conn: &mut Conn, queue: Queue, replicas: u8) -> Action {
     let watches = std::mem::take(&mut conn.transaction.watches);
     let said = |reply| Action::Answer(Answer::Reply(reply));
     let refuse = |why: &'static str| said(Reply::Error(why.into()));
@@ -466,7 +468,7 @@ pub(crate) fn execute(now: Now, conn: &mut Conn, queue: Queue, replicas: u8) -> 
     }
     if keys.is_empty() {
         // A script among them may ask for keys that nobody has named.
-        match keyed::run_without_keys(now, &program) {
+        match keyed::run_without_keys(now, seed, &program) {
             Ok(reply) => return said(reply),
             Err(found) => keys = keyed::each_once(found),
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use mds_access::{Asked, CommandId, Denied, User, Users};
+use mds_cluster::MemberState;
 use mds_cluster::state::Access;
 use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
@@ -63,6 +64,11 @@ impl RespFront {
         let Some(conn) = self.conns.get_mut(running.conn) else {
             return;
         };
+        if done.is_ok() && matches!(running.after, AfterErrand::Shutdown) {
+            conn.waits.is_waiting_for_shutdown = true;
+            self.is_shutdown_wanted = true;
+            return;
+        }
         (conn.waits.is_waiting_for_errand, conn.waits.is_logging_in) = (false, false);
         let mut protocol = conn.protocol;
         // The user may have been changed or removed since its password was checked.
@@ -79,7 +85,6 @@ impl RespFront {
             Ok(ErrandDone::LoggedIn(user)) => {
                 conn.log_in(&user);
                 match running.after {
-                    AfterErrand::Ok | AfterErrand::Remember(_) => Reply::Ok,
                     AfterErrand::Greet(wanted, name) => {
                         (conn.protocol, protocol) = (wanted, wanted);
                         if let Some(name) = name {
@@ -87,15 +92,17 @@ impl RespFront {
                         }
                         greeting(conn)
                     }
+                    _ => Reply::Ok,
                 }
             }
-            Ok(ErrandDone::Changed) => {
-                if let AfterErrand::Remember(chosen) = running.after {
-                    let database = conn.space.database();
-                    self.shared.config.maxmemory.insert(database, chosen);
+            Ok(ErrandDone::Changed) => match running.after {
+                AfterErrand::Configure(changes) => {
+                    self.configure(now, running.conn, running.slot, *changes, core);
+                    return self.resume(now, running.conn, core);
                 }
-                Reply::Ok
-            }
+                AfterErrand::Say(status) => Reply::Status(status),
+                _ => Reply::Ok,
+            },
             Ok(ErrandDone::Deleted(count)) => Reply::Integer(count as i64),
             Ok(ErrandDone::Drawn(password)) => Reply::string(password),
             Err(ErrandError::WrongPassword) => {
@@ -112,6 +119,26 @@ impl RespFront {
         conn.slots.set_protocol(running.slot, protocol);
         conn.answer(running.slot, answer);
         self.resume(now, running.conn, core);
+    }
+
+    /// From the node's admission on, its users are the cluster's.
+    pub(crate) fn confirm_logins(&mut self, core: &dyn Submit) {
+        let is_admitted = || {
+            matches!(
+                core.view().standing,
+                MemberState::Active | MemberState::Waiting
+            )
+        };
+        if self.knows_users || !is_admitted() {
+            return;
+        }
+        self.take_users(&core.view().access);
+        self.knows_users = true;
+        for key in self.by_id.values() {
+            if let Some(conn) = self.conns.get_mut(*key) {
+                conn.auth.is_provisional = false;
+            }
+        }
     }
 
     /// Users have changed: connections have the rights that theirs has now, and those of users that
@@ -133,7 +160,10 @@ impl RespFront {
                 None if users.is_open() => Some(users.default_user()),
                 None => continue,
             };
-            match user {
+            let is_confirmed = |user| {
+                !conn.auth.is_provisional || conn.auth.user.as_ref().is_none_or(|own| own == user)
+            };
+            match user.filter(|user| is_confirmed(*user)) {
                 Some(user) if may_listen(conn, user) => conn.log_in(user),
                 // It may have made this change itself, and gets the reply first.
                 _ if conn.waits.is_waiting_for_errand => conn.ending = true,

@@ -13,6 +13,8 @@ pub(crate) struct Auth {
     pub(crate) may_do_everything: bool,
     /// The user may have changed since the current command was checked.
     pub(crate) is_user_changed: bool,
+    /// It was accepted before the node knew the cluster's users. A change of its user closes it.
+    pub(crate) is_provisional: bool,
 }
 
 impl Auth {

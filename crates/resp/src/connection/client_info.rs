@@ -9,6 +9,8 @@ use mds_node::front::RdbOptions;
 /// The names, flags and times of one client.
 #[derive(Debug, Default)]
 pub(crate) struct ClientInfo {
+    /// What clients know it by. No other node has the same.
+    pub(crate) id: u64,
     pub(crate) name: Bytes,
     pub(crate) library: Bytes,
     pub(crate) library_version: Bytes,
@@ -22,6 +24,8 @@ pub(crate) struct ClientInfo {
     pub(crate) is_no_touch: bool,
     /// Whether it is connected to the Sentinel port.
     pub(crate) is_sentinel_only: bool,
+    /// Whether it is connected to the replica port.
+    pub(crate) is_on_replica_port: bool,
     pub(crate) last_command: Option<&'static str>,
     /// The times of its first input and of its last command.
     pub(crate) opened: Option<Now>,

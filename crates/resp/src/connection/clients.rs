@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use mds_commands::Reply;
+use bytes::Bytes;
+use mds_commands::Args;
 use mds_node::api::{Now, Submit};
 
 use super::Conn;
@@ -64,38 +65,61 @@ impl RespFront {
         counts
     }
 
-    /// The reply of `CLIENT LIST`.
-    pub(crate) fn client_list(&self, now: Now, which: &Which) -> String {
-        let meant = self.open_conns().filter(|(_, conn)| which.means(conn, now));
-        meant.map(|(_, conn)| client_line(conn, now)).collect()
+    /// The connection of the client with this ID, unless it is being closed.
+    pub(crate) fn key_of_client(&self, client: u64) -> Option<Key> {
+        let id = client.checked_sub(self.shared.config.settings.client_id_base)?;
+        let key = *self.by_id.get(&id)?;
+        let conn = self.conns.get(key)?;
+        (!conn.ending && !conn.is_cut).then_some(key)
     }
 
-    /// Closes these connections, for a client that hears how many there were; or, if it has asked
-    /// for one, whether there was any.
-    pub(crate) fn kill(&mut self, now: Now, key: Key, which: &Which, is_one: bool) {
-        let meant = self.open_conns().filter(|(_, conn)| which.means(conn, now));
-        let meant: Vec<Key> = meant.map(|(key, _)| key).collect();
-        let said = match is_one {
-            true if meant.is_empty() => Reply::Error("ERR No such client".into()),
-            true => Reply::Ok,
-            false => Reply::Integer(meant.len() as i64),
+    /// This node's lines of a `CLIENT LIST`.
+    pub(crate) fn client_list(&self, now: Now, own: Option<Key>, words: &[Bytes]) -> String {
+        let meant = self.meant_by(now, own, words).into_iter();
+        let conns = meant.filter_map(|key| self.conns.get(key));
+        conns.map(|conn| client_line(conn, now)).collect()
+    }
+
+    /// The connections that a `CLIENT LIST` or `KILL` selects. `own`: the one that has sent it.
+    fn meant_by(&self, now: Now, own: Option<Key>, words: &[Bytes]) -> Vec<Key> {
+        let Ok(which) = Which::parse(words, &self.shared.users) else {
+            return Vec::new();
         };
-        self.reply_now(now, key, said);
-        for other in meant {
-            if let Some(conn) = self.conns.get_mut(other) {
-                // A client that closes its own connection gets the reply first.
-                conn.ending |= other == key;
-                conn.is_cut |= other != key;
-            }
-            self.mark_dirty(other);
-        }
+        let asker = own.and_then(|key| self.conns.get(key));
+        let is_replica = asker.is_some_and(|conn| conn.client.is_on_replica_port);
+        let visible = self
+            .open_conns()
+            .filter(|(_, conn)| !is_replica || conn.client.is_on_replica_port);
+        let meant = visible.filter(|(_, conn)| which.means(conn, now));
+        let keys = meant.map(|(key, _)| key);
+        keys.filter(|key| !which.skips_me || Some(*key) != own)
+            .collect()
     }
 
-    /// Ends the blocking command of a connection. False if it has none.
-    pub(crate) fn unblock(&mut self, now: Now, id: u64, is_error: bool) -> bool {
-        let Some(&key) = self.by_id.get(&id) else {
+    /// Closes this node's connections for a `CLIENT KILL`, and returns their number.
+    pub(crate) fn kill(&mut self, now: Now, own: Option<Key>, words: &[Bytes]) -> u64 {
+        let meant = self.meant_by(now, own, words);
+        for &key in &meant {
+            if let Some(conn) = self.conns.get_mut(key) {
+                // A client that closes its own connection gets the reply first.
+                conn.ending |= Some(key) == own;
+                conn.is_cut |= Some(key) != own;
+            }
+            self.mark_dirty(key);
+        }
+        meant.len() as u64
+    }
+
+    /// Ends the blocking command that a `CLIENT UNBLOCK` means. False if this node has none.
+    pub(crate) fn unblock(&mut self, now: Now, words: &[Bytes]) -> bool {
+        let is_error = words.is(3, "ERROR");
+        let client = words.integer(2).ok().map(i64::cast_unsigned);
+        let Some(key) = client.and_then(|client| self.key_of_client(client)) else {
             return false;
         };
+        if self.unblock_wait(key) {
+            return true;
+        }
         let Some(conn) = self.conns.get_mut(key) else {
             return false;
         };

@@ -51,11 +51,26 @@ pub(crate) struct Waits {
     pub(crate) is_held: bool,
     /// Its `PUBLISH` is stalled until the links between the nodes have room.
     pub(crate) is_waiting_for_links: bool,
+    /// Its `FCALL` waits for the libraries, and can use the read with this number or a later one.
+    pub(crate) libraries_read: Option<u64>,
+    pub(crate) is_waiting_for_libraries: bool,
+    /// Its subscriptions that other nodes have still to learn of, and the bytes of the messages
+    /// that wait behind their confirmations.
+    pub(crate) confirmations: usize,
+    pub(crate) held_message_bytes: usize,
     /// The job of its blocking command.
     pub(crate) blocked: Option<Key>,
 }
 
 impl Waits {
+    /// Whether its next command waits for something that will resume the connection.
+    pub(crate) fn holds_next_command(&self) -> bool {
+        self.is_held
+            || self.is_waiting_for_errand
+            || self.is_waiting_for_links
+            || self.is_waiting_for_libraries
+    }
+
     /// Whether it waits for a key or for the end of a pause.
     pub(crate) fn is_blocked(&self) -> bool {
         self.is_held || self.blocked.is_some()

@@ -7,6 +7,7 @@ pub(crate) mod admin_tasks;
 mod auth;
 mod client_info;
 pub(crate) mod clients;
+mod cork;
 mod dismissal;
 mod hang_up;
 pub(crate) mod ids;
@@ -32,6 +33,7 @@ use self::session::{Consistency, Session};
 use self::slots::{Replies, Slots};
 use self::space::Space;
 use self::transaction::TransactionState;
+use crate::limits::output::LISTENER_BYTES_MAX;
 use crate::nodes::routing::Routing;
 use crate::pipeline::answer::Answer;
 use crate::pipeline::deferred::{DeferredCommands, DeferredStep};
@@ -43,8 +45,6 @@ use crate::reply::Protocol;
 /// Commands of one connection whose replies are not all written: no further command is parsed, and
 /// the shell is asked to read no more, until some are.
 pub const PIPELINE_MAX: usize = 1024;
-/// Output of up to this size may wait for the reply of `EXEC`.
-const CORKED_BYTES_MAX: usize = 1024;
 /// The approximate memory of a subscription or a watched key.
 const NAME_BYTES: usize = 256;
 
@@ -72,6 +72,7 @@ pub(crate) struct Conn {
     pub(crate) input: Input,
     pub(crate) waits: Waits,
     pub(crate) hazards: Hazards,
+    cork: cork::Cork,
     pub(crate) slots: Slots,
     pub(crate) output: Outbound,
 
@@ -254,7 +255,30 @@ impl Conn {
         if self.ending || self.is_cut {
             return 0;
         }
-        self.output.push(said, self.protocol, is_late)
+        if self.waits.confirmations == 0 {
+            return self.output.push(said, self.protocol, is_late);
+        }
+        let bytes = said.approximate_bytes(size_of::<Reply>());
+        self.waits.held_message_bytes += bytes;
+        self.is_cut |= self.waits.held_message_bytes > LISTENER_BYTES_MAX;
+        self.slots.push_message(self.protocol, said.clone());
+        bytes
+    }
+
+    /// The other nodes know of one of its subscriptions.
+    pub(crate) fn on_confirmed(&mut self) {
+        self.waits.confirmations -= 1;
+        self.waits.held_message_bytes = 0;
+    }
+
+    /// Whether its commands concern the clients of all nodes. In a Redis Cluster they do not.
+    pub(crate) fn sees_all_nodes(&self) -> bool {
+        self.space != Space::Cluster && !self.client.is_sentinel_only
+    }
+
+    /// Whether all its commands so far are answered.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.hazards.allows_everything() && self.slots.is_empty()
     }
 
     /// Says goodbye: what has been asked is answered, then comes this, and nothing else is taken
@@ -288,15 +312,13 @@ impl Conn {
     /// what it waits for is running: else nothing but the shell's next word would start it.
     pub(crate) fn is_paused(&self, pause_bytes: usize, pipeline_max: usize) -> bool {
         self.ending
-            || self.waits.is_held
-            || self.waits.is_waiting_for_errand
-            || self.waits.is_waiting_for_links
+            || self.waits.holds_next_command()
             || self.is_at_fence()
             || self.is_full(PIPELINE_MAX)
             // Otherwise it is read from, so that a blocked client is noticed when it leaves.
             || self.is_full(pipeline_max) && self.has_more()
             || self.output.is_high(pause_bytes)
-            || (self.input.stalled.is_some() && !self.hazards.allows_everything())
+            || (self.input.stalled.is_some() && !self.is_settled())
     }
 
     /// Whether the connection is to be closed once its output is written.
@@ -329,17 +351,6 @@ impl Conn {
         )));
     }
 
-    /// Whether its client waits only for the reply of `EXEC`, so that the short replies before that
-    /// can leave in the same write.
-    pub(crate) fn is_corked(&self) -> bool {
-        self.transaction.lone_exec == Some(self.slots.first)
-            && self.slots.len() == 1
-            && self.output.untaken_bytes() <= CORKED_BYTES_MAX
-            && self.subscribed.is_empty()
-            && self.caching.tracking.is_none()
-            && !(self.has_more() || self.ending || self.is_cut || self.is_monitor)
-    }
-
     /// Whether anything that it has asked for is being done.
     pub(crate) fn is_serving(&self) -> bool {
         !self.slots.is_empty()
@@ -348,6 +359,7 @@ impl Conn {
             || self.client.is_replica
             || self.waits.is_held
             || self.waits.is_waiting_for_links
+            || self.waits.is_waiting_for_libraries
     }
 
     /// The approximate memory that closing it would free.

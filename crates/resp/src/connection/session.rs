@@ -32,6 +32,8 @@ impl Default for Consistency {
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     pub(crate) consistency: Consistency,
+    /// Its reads may be answered from this node's copy.
+    pub(crate) allows_stale: bool,
     /// The greatest version that it has read or written.
     seen: Option<Version>,
     /// Replicas that held its last write when that was answered.
@@ -49,6 +51,7 @@ impl Session {
             write_quorum: self.consistency.write_quorum,
             timeout_ms: self.consistency.timeout_ms,
             seen: self.seen.filter(|_| carries_token),
+            allows_stale: self.allows_stale,
             ..RequestOptions::default()
         }
     }

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use mds_commands::Reply;
+
 use crate::pipeline::answer::Answer;
 use crate::reply::Protocol;
 use crate::stats::Begun;
@@ -81,6 +83,16 @@ impl Slots {
             answer,
         });
         self.next_slot() - 1
+    }
+
+    /// Appends a message that answers no command.
+    pub(super) fn push_message(&mut self, protocol: Protocol, message: Reply) {
+        self.slots.push_back(Slot {
+            protocol,
+            begun: Begun::default(),
+            is_silent: false,
+            answer: Some(Answer::Reply(message)),
+        });
     }
 
     fn index(&self, slot: u64) -> usize {

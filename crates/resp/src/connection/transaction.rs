@@ -15,8 +15,6 @@ pub(crate) struct TransactionState {
     pub(crate) queue: Option<Box<Queue>>,
     /// What is left to run for its `EXEC`.
     pub(crate) deferred: Option<Box<DeferredCommands>>,
-    /// The slot of the last `EXEC` that began with no other command in flight.
-    pub(crate) lone_exec: Option<u64>,
 }
 
 impl TransactionState {

@@ -91,4 +91,13 @@ mod tests {
         }
         assert_eq!(hash_bits(1 << 14), 38);
     }
+
+    #[test]
+    fn a_sequencer_makes_the_same_cursors() {
+        let position = Position {
+            partition: PartitionId(0),
+            key_hash: Some(key_hash(b"k", hash_bits(1))),
+        };
+        assert_eq!(mds_node::listing::database_cursor(b"k"), position.encode(1));
+    }
 }

@@ -10,7 +10,7 @@ use mds_commands::Reply;
 use mds_exec::{Program, Watched};
 use mds_types::Collection;
 
-use super::read_window::ReadWindow;
+use super::read_window::{READS_AT_FIRST, ReadWindow};
 use super::unexpected;
 use crate::pipeline::answer::{Answer, error_reply};
 use crate::pipeline::hazards::Access;
@@ -28,8 +28,8 @@ pub(crate) enum GatherKind {
     Values,
     /// Counted if it is there.
     Exists,
-    /// Read to see whether it is there, then deleted, whether or not it was: a quorum that did not
-    /// see it proves nothing about a write on its way.
+    /// Deleted in a Paxos round. Without one it is read to see whether it is there, and deleted
+    /// even if it is not: a weak quorum that did not see it proves nothing.
     Delete,
     /// Read: what is there is remembered, for `EXEC`.
     Watch,
@@ -47,6 +47,8 @@ pub(crate) struct Gather {
     /// All keys are in one slot, and are written in one Paxos round, whose result has so many
     /// replicas at least.
     pub(crate) atomic: Option<u8>,
+    /// Either of these two was set when it began.
+    pub(crate) has_rounds: bool,
     keys: Vec<Bytes>,
     next: u32,
     /// Keys that are begun and not done.
@@ -74,6 +76,7 @@ impl Gather {
             kind,
             voted: None,
             atomic: None,
+            has_rounds: false,
             keys,
             next: 0,
             running: 0,
@@ -101,6 +104,16 @@ impl Gather {
         Op::Update { keys, program }
     }
 
+    fn deletion(&self, key: Bytes) -> Op {
+        if self.voted.is_none() {
+            return Op::Delete { key };
+        }
+        Op::Update {
+            program: Program::builtin([Bytes::from_static(b"DEL"), key.clone()]),
+            keys: vec![key],
+        }
+    }
+
     /// The key at which a client looks with this part.
     pub(super) fn looks_up(&self, part: u32) -> Option<&Bytes> {
         let looks = matches!(self.kind, GatherKind::Values | GatherKind::Exists);
@@ -114,6 +127,7 @@ impl Gather {
     pub(super) fn access(&self) -> Access {
         match self.kind {
             GatherKind::Values | GatherKind::Exists | GatherKind::Watch => Access::Read,
+            GatherKind::Delete | GatherKind::Write(_) if self.has_rounds => Access::Round,
             GatherKind::Delete | GatherKind::Write(_) => Access::Write,
         }
     }
@@ -125,7 +139,6 @@ impl Gather {
         }
         let running_max = match self.kind {
             GatherKind::Values | GatherKind::Write(_) => GATHER_IN_FLIGHT_MAX,
-            GatherKind::Delete if self.voted.is_some() => GATHER_IN_FLIGHT_MAX,
             _ => self.window.reads() as u32,
         };
         while self.error.is_none() && self.running < running_max {
@@ -138,9 +151,12 @@ impl Gather {
                 _ => None,
             };
             let op = match &self.kind {
-                GatherKind::Write(_) | GatherKind::Delete if self.voted.is_some() => {
-                    let (name, key) = (if value.is_some() { "SET" } else { "DEL" }, key);
-                    let words = [Bytes::from_static(name.as_bytes()), key.clone()];
+                // A round fetches the old value. With many keys, reads tell how large those are.
+                GatherKind::Delete if self.voted.is_some() && self.keys.len() <= READS_AT_FIRST => {
+                    self.deletion(key)
+                }
+                GatherKind::Write(_) if self.voted.is_some() => {
+                    let words = [Bytes::from_static(b"SET"), key.clone()];
                     Op::Update {
                         keys: vec![key],
                         program: Program::builtin(words.into_iter().chain(value.cloned())),
@@ -225,11 +241,11 @@ impl Gather {
                 self.count += i64::from(value.is_some());
             }
             (GatherKind::Delete, Ok(Outcome::Read { value, .. })) => {
-                self.count += i64::from(value.is_some());
+                self.count += i64::from(value.is_some() && self.voted.is_none());
                 if self.error.is_none()
                     && let Some(key) = self.keys.get(part as usize).cloned()
                 {
-                    wanted.push((part, Op::Delete { key }));
+                    wanted.push((part, self.deletion(key)));
                     return;
                 }
             }

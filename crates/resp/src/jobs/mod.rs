@@ -15,6 +15,7 @@ pub(crate) mod cursors;
 mod gather;
 mod libraries;
 pub(crate) mod long_reads;
+mod random_key;
 mod read_ahead;
 mod read_window;
 pub(crate) mod running;
@@ -36,9 +37,10 @@ pub(super) use blocked::Blocked;
 pub(super) use census::Census;
 pub use gather::GATHER_IN_FLIGHT_MAX;
 pub(super) use gather::{Gather, GatherKind};
-pub(super) use libraries::{Call as FunctionCall, OnLibraries, Task as LibraryTask};
+pub(super) use libraries::{OnLibraries, Task as LibraryTask, libraries_in};
+pub(super) use random_key::{KeyRanges, RandomKey};
 pub use scan::SCAN_PAGES_MAX;
-pub(super) use scan::{RandomKey, Scan};
+pub(super) use scan::Scan;
 pub(super) use script_queries::{QueryHost, ScriptQueries};
 pub(super) use search::Search;
 pub use snapshot::COMBINED_BYTES_MAX;
@@ -53,7 +55,7 @@ pub(super) enum Job {
     Gather(Gather),
     /// One that waits until there is something.
     Blocked(Blocked),
-    /// One that needs to know the libraries of functions.
+    /// One that shows or changes the libraries of functions.
     Libraries(OnLibraries),
     /// A script that may ask which keys there are, or about the server.
     ScriptQueries(Box<ScriptQueries>),
@@ -80,6 +82,15 @@ impl Job {
             // It gets in nobody's way.
             Job::Census(_) => (&[], Access::Read),
             _ => (&[], Access::Everything),
+        }
+    }
+
+    /// Sets the seed of the commands that it evaluates on this node.
+    pub(super) fn set_seed(&mut self, seed: u64) {
+        match self {
+            Job::Snapshot(snapshot) => snapshot.seed = seed,
+            Job::ScriptQueries(queries) => queries.seed = seed,
+            _ => {}
         }
     }
 
@@ -112,7 +123,6 @@ impl Job {
     pub(super) fn queries(&mut self) -> Option<&mut ScriptQueries> {
         match self {
             Job::ScriptQueries(queries) => Some(queries),
-            Job::Libraries(libraries) => libraries.queries(),
             _ => None,
         }
     }
@@ -121,7 +131,6 @@ impl Job {
     pub(super) fn snapshot(&mut self) -> Option<&mut Snapshot> {
         match self {
             Job::Snapshot(snapshot) => Some(snapshot),
-            Job::Libraries(libraries) => libraries.snapshot(),
             _ => None,
         }
     }
@@ -145,7 +154,7 @@ impl Job {
     /// What it works on now, for a client that sees these keys.
     pub(super) fn space(&self, of_client: Space) -> Space {
         match self {
-            Job::Libraries(libraries) => libraries.space(of_client),
+            Job::Libraries(_) => Space::Cluster,
             Job::ScriptQueries(queries) => queries.space(of_client),
             Job::Census(census) => census.space,
             _ => of_client,
@@ -158,11 +167,11 @@ impl Job {
             Job::Gather(gather) => gather.want_more(wanted),
             Job::Snapshot(snapshot) => snapshot.start(now, wanted),
             Job::Blocked(blocked) => blocked.start(now, wanted),
-            Job::Libraries(libraries) => libraries.start(now, wanted),
+            Job::Libraries(libraries) => libraries.start(wanted),
             Job::ScriptQueries(queries) => queries.start(now, wanted),
             Job::Walk(walk) => walk.start(wanted),
             Job::Scan(scan) => wanted.push((0, scan.next_page())),
-            Job::RandomKey(random) => wanted.push((0, random.next_page())),
+            Job::RandomKey(random) => wanted.extend(random.next_page().map(|op| (0, op))),
             Job::Census(census) => census.start(wanted),
             Job::Search(search) => search.start(now, wanted),
         }
@@ -180,12 +189,12 @@ impl Job {
             Job::Gather(gather) => gather.on_done(now, part, result, wanted),
             Job::Snapshot(snapshot) => snapshot.on_done(part, result, wanted),
             Job::Blocked(blocked) => blocked.on_done(now, result, wanted),
-            Job::Libraries(libraries) => libraries.on_done(now, part, result, wanted),
+            Job::Libraries(libraries) => libraries.on_done(result, wanted),
             Job::ScriptQueries(queries) => queries.on_done(now, part, result, wanted),
             Job::Walk(walk) => walk.on_done(part, result, wanted),
             Job::Scan(scan) => wanted.extend(scan.on_done(result).map(|op| (0, op))),
             Job::RandomKey(random) => wanted.extend(random.on_done(result).map(|op| (0, op))),
-            Job::Census(census) => census.walk.on_done(part, result, wanted),
+            Job::Census(census) => census.on_done(part, result, wanted),
             Job::Search(search) => search.on_done(now, part, result, wanted),
         }
     }

@@ -8,7 +8,7 @@ use super::GATHER_IN_FLIGHT_MAX;
 /// The values that are expected to be in flight for one command, at most.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-const READS_AT_FIRST: usize = 16;
+pub(super) const READS_AT_FIRST: usize = 16;
 
 /// So the window is open after the first round trip if all values are short.
 const READS_PER_ANSWER: usize = 15;

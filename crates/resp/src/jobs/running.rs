@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mds_commands::Reply;
 use mds_exec::{Question, Trace};
 use mds_node::api::{Now, Op, Submit};
+use mds_node::wire::FrontRequestKind;
 
 use super::{Job, QueryHost};
 use crate::codec::Command;
@@ -14,6 +15,7 @@ use crate::connection::Conn;
 use crate::connection::space::Space;
 use crate::front::{Pending, RespFront};
 use crate::limits::throttle::tag_of;
+use crate::nodes::requests::{Outcome, ToAllNodes};
 use crate::pipeline::answer::Answer;
 use crate::pipeline::hazards::Access;
 use crate::pipeline::{answer_later, request_of};
@@ -83,9 +85,7 @@ impl RunningJob {
 /// Keeps the result of a job that has counted keys.
 fn keep_count(now: Now, shared: &mut Shared, job: &mut Job) {
     if let Job::Census(census) = job {
-        let keyspace = shared.keyspaces.of(census.space);
-        keyspace.end(now, census.walk.counted());
-        census.last = keyspace.clone();
+        census.end(now, &mut shared.keyspaces);
     }
 }
 
@@ -178,14 +178,6 @@ impl RespFront {
                 blocked.refuse(why);
                 wanted.clear();
             }
-            let is_write = |(_, op): &(u32, Op)| matches!(op, Op::Update { .. });
-            if self.shared.pause.is_on(now.mono_ns)
-                && matches!(running.job, Job::Libraries(_))
-                && running.in_flight == 0
-                && wanted.iter().any(is_write)
-            {
-                return self.shared.pause.jobs.push((key, wanted));
-            }
             match conn {
                 _ if conn.is_some() || matches!(running.job, Job::Census(_)) => {
                     running.in_flight += wanted.len();
@@ -214,12 +206,8 @@ impl RespFront {
                 break;
             }
             let may_be_traced = running.job.queries().is_some();
-            let is_census = matches!(running.job, Job::Census(_));
             let next = running.take_next();
-            self.end_job(now, key);
-            if is_census {
-                self.answer_censuses(now);
-            }
+            self.end_job(now, key, core);
             if may_be_traced {
                 self.maintain_tracking();
                 self.feed_monitors();
@@ -270,26 +258,22 @@ impl RespFront {
             let Job::Census(census) = &mut running.job else {
                 continue;
             };
-            let keyspace = self.shared.keyspaces.of(census.space);
-            if keyspace.is_awaited(now) {
+            let Some(reply) = census.take_late_reply(now, &mut self.shared.keyspaces) else {
                 self.censuses.push(job);
                 continue;
-            }
+            };
             let key = running.conn;
             running.is_answered = true;
             if let Some(conn) = self.conns.get_mut(key).filter(|conn| !conn.is_cut) {
                 conn.hazards.leave(&[], Access::Read);
-                conn.answer(running.slot, Answer::Reply(census.take_reply(keyspace)));
-            }
-            if !census.is_counting {
-                self.jobs.remove(job);
+                conn.answer(running.slot, Answer::Reply(reply));
             }
             self.mark_dirty(key);
             self.unblocked.push(key);
         }
     }
 
-    fn end_job(&mut self, now: Now, key: Key) {
+    fn end_job(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
         let Some(mut running) = self.jobs.remove(key) else {
             return;
         };
@@ -310,14 +294,12 @@ impl RespFront {
                 commands::begin_watch(conn, running.space, key, was);
             }
         }
-        let queued = match &mut running.job {
-            Job::Libraries(libraries) => libraries.take_queued(),
-            _ => None,
-        };
-        let answer = match queued {
-            Some(script) => Answer::Reply(commands::enqueue_function(conn, script)),
-            None => running.job.finish(),
-        };
+        let changes_libraries = matches!(&running.job, Job::Libraries(job) if job.is_change());
+        let answer = running.job.finish();
+        if changes_libraries {
+            let asked = ToAllNodes::new(FrontRequestKind::DropLibraries, Outcome::Known(answer));
+            return self.ask_for_slot(now, running.conn, running.slot, asked, core);
+        }
         let shared = &mut self.shared;
         answer_later(conn, shared, now, running.slot, (&keys, waits), answer);
     }

@@ -1,4 +1,4 @@
-//! `SCAN` and `RANDOMKEY`: a few pages, one after the other.
+//! `SCAN`: a few pages, one after the other.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use mds_node::listing::{CursorName, Goal, hash_bits, key_hash};
 use mds_types::{PartitionId, Record};
 
 use super::failed;
-use super::walk::{PAGE_RECORDS, WHOLE_PAGE, keys_op};
+use super::walk::{PAGE_RECORDS, keys_op};
 use crate::jobs::cursors::Position;
 
 /// Pages that one `SCAN` reads at most: in an empty cluster it still returns soon, with a cursor.
@@ -168,66 +168,5 @@ impl Scan {
             }
             Err(error) => error,
         }
-    }
-}
-
-/// `RANDOMKEY`: a key from the first page that holds any, beginning with a random partition. Not
-/// every key is equally likely, and keys far down a partition never come.
-#[derive(Debug)]
-pub(crate) struct RandomKey {
-    partition_count: u16,
-    partition: u16,
-    /// Where the partition's next page begins, if its first held nothing alive.
-    after: Option<Bytes>,
-    tried: u16,
-    pick: u64,
-    reply: Reply,
-}
-
-impl RandomKey {
-    /// `random` decides where to begin and which key to take.
-    pub(crate) fn new(partition_count: u16, random: u64) -> RandomKey {
-        RandomKey {
-            partition_count,
-            partition: (random % u64::from(partition_count.max(1))) as u16,
-            after: None,
-            tried: 1,
-            pick: random >> 16,
-            reply: Reply::Nil,
-        }
-    }
-
-    pub(super) fn next_page(&self) -> Op {
-        keys_op(
-            PartitionId(self.partition),
-            None,
-            self.after.clone(),
-            WHOLE_PAGE,
-        )
-    }
-
-    pub(super) fn on_done(&mut self, result: Result<Outcome, RequestError>) -> Option<Op> {
-        let Ok(Outcome::Page { mut records, next }) = result else {
-            self.reply = failed(result);
-            return None;
-        };
-        if !records.is_empty() {
-            let index = (self.pick % records.len() as u64) as usize;
-            self.reply = Reply::Bulk(records.swap_remove(index).key);
-            return None;
-        }
-        if next.is_none() {
-            if self.tried >= self.partition_count {
-                return None;
-            }
-            self.tried += 1;
-            self.partition = (self.partition + 1) % self.partition_count.max(1);
-        }
-        self.after = next;
-        Some(self.next_page())
-    }
-
-    pub(super) fn finish(self) -> Reply {
-        self.reply
     }
 }

@@ -1,7 +1,9 @@
 //! Scripts that ask for what is not at their keys: `KEYS`, `INFO`, `PUBSUB` and the like.
 //!
-//! A run that lacks an answer ends with its questions. They are answered here, and the script runs
-//! again with all [`Answers`] so far. Only its last run has any effect.
+//! The sequencer lists and counts keys itself, as part of the script's step. For all else, and with
+//! the sequencer of release 0.6.0, a run that lacks an answer ends with its questions.
+//! They are answered here, and the script runs again with all [`Answers`] so far. Only its last run
+//! has any effect.
 //!
 //! A script whose calls a monitor or a caching client needs runs here too, and returns a [`Trace`].
 
@@ -15,7 +17,7 @@ use mds_node::api::{Now, Op, Outcome, RequestError};
 use super::cursors::Position;
 use super::read_ahead::{PageRead, ReadAhead};
 use super::{Job, Scan, Walk, WalkKind, failed};
-use crate::commands::{check_one_slot, run_without_keys};
+use crate::commands::{check_one_slot, idle_key, run_without_keys};
 use crate::connection::space::Space;
 use crate::pipeline::answer::Answer;
 
@@ -47,6 +49,7 @@ pub(crate) struct ScriptQueries {
     keys: Vec<Bytes>,
     program: Program,
     is_cluster: bool,
+    pub(super) seed: u64,
     answers: Answers,
     read_ahead: ReadAhead,
     /// The approximate memory of the pages among the answers.
@@ -77,15 +80,17 @@ impl ScriptQueries {
     ) -> Option<Box<ScriptQueries>> {
         let Needs {
             listings,
+            pages,
             replies,
             subscribers,
         } = program.needs();
-        let asks = listings && !is_cluster || replies || subscribers;
+        let asks = (listings || pages) && !is_cluster || replies || subscribers;
         (asks || is_traced).then(|| {
             Box::new(ScriptQueries {
                 keys: keys.to_vec(),
                 program: program.clone(),
                 is_cluster,
+                seed: 0,
                 answers: Answers {
                     counts_subscribers: subscribers,
                     ..Answers::default()
@@ -118,7 +123,10 @@ impl ScriptQueries {
         }
         let mut keys = self.keys.clone();
         if keys.is_empty() {
-            keys = match run_without_keys(now, &program) {
+            keys = match run_without_keys(now, self.seed, &program) {
+                Ok(reply) if !self.is_cluster && Answers::are_keys_wanted_by(&reply) => {
+                    vec![idle_key(now)]
+                }
                 Ok(reply) => return self.on_ran(now, Answer::Reply(reply), wanted),
                 Err(keys) => keys,
             };

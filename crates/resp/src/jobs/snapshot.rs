@@ -70,6 +70,7 @@ pub(crate) struct Snapshot {
     /// Of what this round has read.
     pub(crate) bytes: usize,
     pub(crate) is_in_database: bool,
+    pub(super) seed: u64,
     /// The sequencer runs the command once the reads in flight have ended.
     needs_sequencer: bool,
     /// Set if the command needs no values, only whether its keys exist.
@@ -108,6 +109,7 @@ impl Snapshot {
             running: 0,
             bytes: 0,
             is_in_database: false,
+            seed: 0,
             needs_sequencer: false,
             now: Now::default(),
             is_voted: false,
@@ -215,8 +217,7 @@ impl Snapshot {
 
     /// Runs the command on what was read, on any thread.
     pub(crate) fn evaluate(&self) -> Evaluated {
-        let seed = self.now.mono_ns;
-        let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
+        let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, self.seed);
         db.set_assembled_bytes_max(self.bytes_max());
         for (key, found) in self.keys.iter().zip(&self.found) {
             db.place(key.clone(), found.clone());

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
 use mds_node::listing::{Goal, KeyListing};
-use mds_types::random::SplitMix64;
 use mds_types::slot::slot_of;
 use mds_types::{Census, PartitionId, Record};
 
@@ -52,8 +51,6 @@ pub(crate) enum WalkKind {
     DatabaseSizes,
     /// Collect the keys that match a pattern.
     Keys(Bytes),
-    /// Collect the first keys, at most this many, and shuffle them with this seed.
-    Sample(usize, u64),
     /// Delete what is seen. What is written meanwhile may or may not be seen, as each deletion has
     /// its own stamp.
     Delete,
@@ -161,7 +158,7 @@ impl Walk {
 
     fn is_over(&self) -> bool {
         let enough = match self.kind {
-            WalkKind::KeysInSlot(_, most) | WalkKind::Sample(most, _) => self.keys.len() >= most,
+            WalkKind::KeysInSlot(_, most) => self.keys.len() >= most,
             _ => false,
         };
         self.error.is_some() || enough
@@ -234,14 +231,6 @@ impl Walk {
                         self.collect(record.key);
                     }
                 }
-                WalkKind::Sample(most, seed) => {
-                    let last = self.keys.len();
-                    if last < *most {
-                        let mut random = SplitMix64::new(seed.wrapping_add(last as u64));
-                        self.keys.push(record.key);
-                        self.keys.swap(last, random.below(last as u64 + 1) as usize);
-                    }
-                }
                 WalkKind::Delete => {
                     self.lanes[part as usize].deletions += 1;
                     let key = Bytes::copy_from_slice(&record.key);
@@ -288,7 +277,7 @@ impl Walk {
                 | WalkKind::SequencedSize
                 | WalkKind::CountInSlot(_),
             ) => Reply::Integer(i64::try_from(self.count).unwrap_or(i64::MAX)),
-            (None, WalkKind::Keys(_) | WalkKind::Sample(..) | WalkKind::KeysInSlot(..)) => {
+            (None, WalkKind::Keys(_) | WalkKind::KeysInSlot(..)) => {
                 Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect())
             }
             (

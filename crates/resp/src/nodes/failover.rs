@@ -63,6 +63,8 @@ pub struct SentinelSettings {
     pub names: Vec<String>,
     /// Where the port listens that serves only Sentinel clients.
     pub listen: Option<SocketAddr>,
+    /// Where the replica port listens.
+    pub replica_listen: Option<SocketAddr>,
 }
 
 /// The latest distinct texts, oldest first.
@@ -95,6 +97,8 @@ pub(crate) struct Failover {
     addresses: BTreeMap<NodeId, String>,
     /// The other nodes' [`SentinelSettings::listen`].
     sentinel_ports: BTreeMap<NodeId, SocketAddr>,
+    /// The other nodes' [`SentinelSettings::replica_listen`].
+    replica_ports: BTreeMap<NodeId, SocketAddr>,
     names: Latest<NAMES_MAX>,
     /// Hosts from which the slot map was requested.
     cluster_hosts: Latest<HOSTS_MAX>,
@@ -134,12 +138,18 @@ impl Failover {
         configured.iter().chain(asked)
     }
 
+    /// Whether a client without a login may add a name. Others must not displace those in use.
+    pub(crate) fn admits_name(&self, name: &String) -> bool {
+        self.settings.names.contains(name) || self.names.0.keys().count() < NAMES_MAX / 2
+    }
+
     /// Everything that a node needs which may have missed news.
     pub(crate) fn all_news(&self) -> News {
-        let sentinel_addr = self.settings.listen.map(|listen| listen.to_string());
+        let text = |listen: Option<SocketAddr>| listen.as_ref().map(SocketAddr::to_string);
         News {
             single_addr: self.settings.address.clone(),
-            sentinel_addr: sentinel_addr.unwrap_or_default(),
+            sentinel_addr: text(self.settings.listen).unwrap_or_default(),
+            replica_addr: text(self.settings.replica_listen).unwrap_or_default(),
             master_names: self.names.0.keys().cloned().collect(),
             cluster_hosts: self.cluster_hosts.0.keys().cloned().collect(),
             ..News::default()
@@ -152,10 +162,15 @@ impl Failover {
         } else if news.begins {
             self.addresses.remove(&from);
         }
-        if let Ok(listen) = news.sentinel_addr.parse() {
-            self.sentinel_ports.insert(from, listen);
-        } else if news.begins {
-            self.sentinel_ports.remove(&from);
+        for (ports, address) in [
+            (&mut self.sentinel_ports, &news.sentinel_addr),
+            (&mut self.replica_ports, &news.replica_addr),
+        ] {
+            if let Ok(listen) = address.parse() {
+                ports.insert(from, listen);
+            } else if news.begins {
+                ports.remove(&from);
+            }
         }
         self.note(&news.master_names, &news.cluster_hosts);
     }
@@ -217,7 +232,24 @@ impl Failover {
         node: NodeId,
         core: &dyn Submit,
     ) -> Option<(String, u16)> {
-        let listen = self.sentinel_ports.get(&node)?;
+        self.address_of(*self.sentinel_ports.get(&node)?, node, core)
+    }
+
+    /// Where clients reach a node's replica port, if it has one that they can.
+    pub(crate) fn replica_address(&self, node: NodeId, core: &dyn Submit) -> Option<(String, u16)> {
+        let own = self
+            .settings
+            .replica_listen
+            .filter(|_| node == core.view().me);
+        self.address_of(own.or(self.replica_ports.get(&node).copied())?, node, core)
+    }
+
+    fn address_of(
+        &self,
+        listen: SocketAddr,
+        node: NodeId,
+        core: &dyn Submit,
+    ) -> Option<(String, u16)> {
         let (host, _) = self.address(node, core)?;
         if listen.ip().is_unspecified() {
             return Some((host, listen.port()));

@@ -5,13 +5,14 @@
 //!
 //! The link sends a difference about once a second, so its offset alone would not cover the latest
 //! writes. `INFO replication` and `ROLE` therefore ask the link for a new snapshot, and wait for
-//! it.
+//! it. `WAIT` does too, and then waits until the replica has acknowledged that offset.
 //!
 //! **Invariant**: a client is told an offset that a replica can have only if that offset includes
 //! every write that was acknowledged before the client asked.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
 use mds_node::front::{LinkEvent, LinkReport};
 use mds_node::wire::{News, OffsetQuestion, ReplicaLink};
@@ -60,6 +61,21 @@ struct Waiting {
     link: ReplicaLink,
 }
 
+/// After the end of a link, `WAIT` expects its replica back for so long: Redis' `repl-timeout`.
+const RETURN_NS_MAX: u64 = 60_000_000_000;
+
+/// A `WAIT` for the replica.
+#[derive(Debug)]
+struct Wait {
+    conn: Key,
+    slot: u64,
+    deadline_ns: u64,
+    /// The ID of the link that was asked, and the question.
+    asked: Option<(String, OffsetQuestion)>,
+    /// The offset that includes the client's writes, once the link has said it.
+    offset: Option<u64>,
+}
+
 /// The link that this node runs.
 #[derive(Debug)]
 struct OwnLink {
@@ -78,6 +94,9 @@ pub(crate) struct ReplicaLinks {
     latest: BTreeMap<Option<NodeId>, ReplicaLink>,
     last_question: u64,
     waiting: VecDeque<Waiting>,
+    waits: Vec<Wait>,
+    /// Until when a replica is expected, although there is no link.
+    expected_until_ns: u64,
     pub(crate) events: Vec<(u64, LinkEvent)>,
     pub(crate) refused: RefusedReplicas,
     /// The IDs of earlier links. Only running nodes pass them on, so the cluster cannot
@@ -99,6 +118,11 @@ impl ReplicaLinks {
         let (_, link) = links
             .find(|(node, link)| !link.has_ended && node.is_none_or(|node| core.serves(node)))?;
         Some(link)
+    }
+
+    /// Whether a replica follows the cluster, or has done so a moment ago.
+    pub(crate) fn expects_replica(&self, now: Now, core: &dyn Submit) -> bool {
+        self.current(core).is_some() || now.mono_ns < self.expected_until_ns
     }
 
     /// The link with an offset that its replica does not have. Zero if there has never been one.
@@ -168,25 +192,148 @@ impl RespFront {
             let view = links.view_without_waiting(core);
             return self.reply_now(now, key, reply.of(&view));
         };
+        let slot = conn.reserve_slot();
+        let question = self.ask_for_offset(now, core);
+        self.shared.replica_links.waiting.push_back(Waiting {
+            conn: key,
+            slot,
+            asked: now,
+            question,
+            reply,
+            link,
+        });
+    }
+
+    fn ask_for_offset(&mut self, now: Now, core: &dyn Submit) -> OffsetQuestion {
+        let links = &mut self.shared.replica_links;
         // The answer to a question from before a restart must not count for a later one.
         links.last_question = now.wall_us.max(links.last_question + 1);
         let question = OffsetQuestion {
             node: core.view().me.0,
             number: links.last_question,
         };
-        links.waiting.push_back(Waiting {
-            conn: key,
-            slot: conn.reserve_slot(),
-            asked: now,
-            question,
-            reply,
-            link,
-        });
         if !links.take_question(question) {
             self.shared.peers.outgoing.push(News {
                 offset_question: Some(question),
                 ..News::default()
             });
+        }
+        question
+    }
+
+    /// Answers a `WAIT` with 1 when the replica has all writes so far. The answer is 0 after the
+    /// timeout, and when the replica has not come back in time.
+    pub(crate) fn await_replica(
+        &mut self,
+        now: Now,
+        key: Key,
+        timeout_ms: Option<u64>,
+        core: &dyn Submit,
+    ) {
+        let Some(conn) = self.conns.get_mut(key) else {
+            return;
+        };
+        let timeout_ns = timeout_ms.map_or(u64::MAX, |ms| ms.saturating_mul(1_000_000));
+        self.shared.replica_links.waits.push(Wait {
+            conn: key,
+            slot: conn.reserve_slot(),
+            deadline_ns: now.mono_ns.saturating_add(timeout_ns),
+            asked: None,
+            offset: None,
+        });
+        self.ask_for_waits(now, core);
+    }
+
+    /// Asks the link for the waits that have not asked it yet. The offsets of an earlier link mean
+    /// nothing to it.
+    fn ask_for_waits(&mut self, now: Now, core: &dyn Submit) {
+        let links = &mut self.shared.replica_links;
+        let Some(link) = links.current(core).map(|link| link.id.clone()) else {
+            return;
+        };
+        links.expected_until_ns = now.mono_ns + RETURN_NS_MAX;
+        let is_new = |wait: &Wait| wait.asked.as_ref().is_none_or(|(asked, _)| *asked != link);
+        if links.waits.iter().any(is_new) {
+            let question = self.ask_for_offset(now, core);
+            for wait in self
+                .shared
+                .replica_links
+                .waits
+                .iter_mut()
+                .filter(|wait| is_new(wait))
+            {
+                wait.asked = Some((link.clone(), question));
+                wait.offset = None;
+            }
+        }
+    }
+
+    /// Ends the `WAIT` of a connection, as its timeout would. False if it has none.
+    pub(crate) fn unblock_wait(&mut self, key: Key) -> bool {
+        let wait = self
+            .shared
+            .replica_links
+            .waits
+            .extract_if(.., |wait| wait.conn == key)
+            .next();
+        wait.map(|wait| self.end_wait(&wait, 0)).is_some()
+    }
+
+    /// Ends the waits that the replica has caught up with.
+    fn advance_waits(&mut self, link: &ReplicaLink, answers: &[OffsetQuestion]) {
+        let waits = &mut self.shared.replica_links.waits;
+        let has_arrived = |wait: &mut Wait| {
+            let asked = wait.asked.as_ref().filter(|(asked, _)| *asked == link.id);
+            let Some(&(_, OffsetQuestion { node, number })) = asked else {
+                return false;
+            };
+            if answers
+                .iter()
+                .any(|answer| answer.node == node && answer.number >= number)
+            {
+                wait.offset.get_or_insert(link.offset);
+            }
+            link.is_online
+                && wait
+                    .offset
+                    .is_some_and(|offset| offset <= link.acknowledged)
+        };
+        for wait in Vec::from_iter(waits.extract_if(.., has_arrived)) {
+            self.end_wait(&wait, 1);
+        }
+    }
+
+    pub(crate) fn end_late_waits(&mut self, now: Now, core: &dyn Submit) {
+        self.ask_for_waits(now, core);
+        let links = &mut self.shared.replica_links;
+        let is_expected = links.expects_replica(now, core);
+        let is_over = |wait: &mut Wait| {
+            wait.deadline_ns <= now.mono_ns
+                || !is_expected
+                || self
+                    .conns
+                    .get(wait.conn)
+                    .is_none_or(|conn| conn.input.is_closed)
+        };
+        for wait in Vec::from_iter(links.waits.extract_if(.., is_over)) {
+            self.end_wait(&wait, 0);
+        }
+    }
+
+    fn end_wait(&mut self, wait: &Wait, replicas: i64) {
+        if let Some(conn) = self.conns.get_mut(wait.conn) {
+            let answer = Answer::Reply(Reply::Integer(replicas));
+            let active = conn.client.active;
+            answer_later(
+                conn,
+                &mut self.shared,
+                active,
+                wait.slot,
+                (&[], true),
+                answer,
+            );
+            self.mark_dirty(wait.conn);
+            self.unblocked.push(wait.conn);
         }
     }
 
@@ -228,6 +375,7 @@ impl RespFront {
     }
 
     fn answer_offsets(&mut self, link: &ReplicaLink, answers: &[OffsetQuestion]) {
+        self.advance_waits(link, answers);
         let Some(first) = self.shared.replica_links.waiting.front() else {
             return;
         };

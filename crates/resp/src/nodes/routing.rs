@@ -260,6 +260,7 @@ mod tests {
             region: String::new(),
             zone: format!("zone-{index}"),
             weight: 100,
+            placed_as: None,
         });
         let topology = Topology {
             version: TopologyVersion(nodes),

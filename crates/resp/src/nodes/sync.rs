@@ -2,17 +2,14 @@
 //! what, and which scripts were loaded.
 //!
 //! Each tells of its changes before its client hears of them, and tells all to a node that may have
-//! missed something. So `PUBLISH` counts listeners without asking anybody, and waits for nothing.
+//! missed something. The client's reply [waits](super::requests) until the others know, so
+//! `PUBLISH` counts listeners without asking anybody.
 //!
-//! **Invariants**
-//!
-//! 1. No message depends on it: these go to all nodes in any case.
-//! 2. The listeners of a node that does not serve are not counted.
+//! **Invariant**: no message depends on it. Messages go to all nodes in any case.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_commands::glob;
 use mds_node::api::Submit;
 use mds_node::wire::{Listeners, News, Publish};
 use mds_types::NodeId;
@@ -28,7 +25,7 @@ const NAME_BYTES_MAX: usize = 4 * 1024;
 const NAMES_MAX: usize = 1_024;
 
 /// Of the scripts that were loaded, a node that comes later gets so many bytes: the latest in use.
-const RETOLD_SCRIPTS_BYTES_MAX: usize = 4 * 1024 * 1024;
+const RETOLD_SCRIPTS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// By their numbers between nodes.
 const KINDS: [SubscriptionKind; 3] = [
@@ -37,84 +34,42 @@ const KINDS: [SubscriptionKind; 3] = [
     SubscriptionKind::Sharded,
 ];
 
-/// How many clients of another node listen to what.
-#[derive(Debug, Default)]
-pub(crate) struct RemoteSubscribers([BTreeMap<Bytes, usize>; KINDS.len()]);
-
-impl RemoteSubscribers {
-    pub(crate) fn names(&self, kind: SubscriptionKind) -> impl Iterator<Item = &Bytes> {
-        self.0[kind as usize].keys()
-    }
-
-    pub(crate) fn count(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
-        self.0[kind as usize].get(name).copied().unwrap_or(0)
-    }
-
-    /// How many of them hear a message.
-    pub(crate) fn receivers(&self, message: &Publish) -> usize {
-        if message.is_sharded {
-            return self.count(SubscriptionKind::Sharded, &message.channel);
-        }
-        let patterns = self.0[SubscriptionKind::Pattern as usize].iter();
-        let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, &message.channel));
-        self.count(SubscriptionKind::Channel, &message.channel)
-            + matching.map(|(_, count)| count).sum::<usize>()
-    }
-}
-
 /// What this front-end knows of the others, and what it has yet to send them.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
-    subscribers: BTreeMap<NodeId, RemoteSubscribers>,
+    /// The nodes whose front-ends have sent their state.
+    known: BTreeSet<NodeId>,
     pub(crate) outgoing: Vec<News>,
 }
 
 impl Peers {
-    /// The listeners of other nodes that count for a client. That of a Redis Cluster asks each node
-    /// and adds up.
-    pub(crate) fn remote_subscribers<'a>(
-        &'a self,
-        space: Space,
-        core: &'a dyn Submit,
-    ) -> impl Iterator<Item = &'a RemoteSubscribers> {
-        let counts = move |node: NodeId| space != Space::Cluster && core.serves(node);
-        self.subscribers
-            .iter()
-            .filter_map(move |(node, remote)| counts(*node).then_some(remote))
-    }
-
-    /// How many of those listeners hear a message.
-    pub(crate) fn receivers(&self, message: &Publish, space: Space, core: &dyn Submit) -> usize {
-        let others = self.remote_subscribers(space, core);
-        others.map(|remote| remote.receivers(message)).sum()
-    }
-
-    /// Takes a node's subscriber counts. `begins`: they replace all its earlier ones.
-    fn on_listeners(&mut self, from: NodeId, begins: bool, listeners: Vec<Listeners>) {
-        if begins {
-            self.subscribers.remove(&from);
-        }
-        for Listeners {
-            way: kind,
-            name,
-            count,
-        } in listeners
-        {
-            let remote = self.subscribers.entry(from).or_default();
-            match (remote.0.get_mut(kind as usize), count) {
-                (Some(names), 0) => names.remove(&name),
-                (Some(names), _) => names.insert(Bytes::copy_from_slice(&name), count as usize),
-                (None, _) => None,
-            };
-        }
+    pub(crate) fn known(&self) -> impl Iterator<Item = NodeId> {
+        self.known.iter().copied()
     }
 }
 
+/// Whether the listeners of another node count for a client. That of a Redis Cluster asks each node
+/// and adds up.
+pub(crate) fn counts_for(space: Space, core: &dyn Submit) -> impl Fn(NodeId) -> bool {
+    move |node| space != Space::Cluster && core.serves(node)
+}
+
 impl Shared {
+    /// How many clients hear a message, as a client that sees these keys is told.
+    pub(crate) fn receivers(&self, message: &Publish, space: Space, core: &dyn Submit) -> usize {
+        let counts = &self.subscriptions.counts;
+        counts.receivers_among(
+            &message.channel,
+            message.is_sharded,
+            &counts_for(space, core),
+        )
+    }
+
     pub(crate) fn take_news(&mut self) -> Vec<News> {
         let mut news = std::mem::take(&mut self.peers.outgoing);
         let changed = self.subscriptions.take_changed();
         news.extend(self.of_listeners(changed.iter().map(|(kind, name)| (*kind, name))));
+        news.extend(self.requests.take_unsent());
         news
     }
 
@@ -153,8 +108,9 @@ impl Shared {
             .collect()
     }
 
-    pub(crate) fn on_news(&mut self, from: NodeId, news: News) {
-        self.failover.on_news(from, &news);
+    pub(crate) fn on_news(&mut self, from: NodeId, news: &News) {
+        self.peers.known.insert(from);
+        self.failover.on_news(from, news);
         if news.forgets_scripts {
             self.scripts.forget_all();
         }
@@ -164,6 +120,6 @@ impl Shared {
         if let Some(pause) = news.pause {
             self.pause.hear(self.latest_ns, pause);
         }
-        self.peers.on_listeners(from, news.begins, news.listeners);
+        (self.subscriptions.counts).on_listeners(from, news.begins, &news.listeners);
     }
 }

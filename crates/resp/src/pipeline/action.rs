@@ -1,7 +1,7 @@
 //! What a command wants done, and what its answer becomes.
 
 use bytes::Bytes;
-use mds_commands::{Events, Found, Property, Reply, WRONG_TYPE, WorkingSet, type_name};
+use mds_commands::{Found, Property, Reply, WRONG_TYPE, WorkingSet, type_name};
 use mds_exec::Program;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_node::front::{Errand, RdbRequest};
@@ -10,9 +10,11 @@ use mds_types::{Body, Collection};
 
 use super::answer::{Answer, error_reply};
 use super::hazards::Access;
-use crate::commands::{Listening, OffsetReply, Queue, Which};
+use crate::commands::config::Changes;
+use crate::commands::{Listening, OffsetReply, Queue};
 use crate::connection::space::Space;
 use crate::jobs::{Job, Snapshot};
+use crate::nodes::requests::ToAllNodes;
 use crate::reply::Protocol;
 
 /// What a command wants done.
@@ -22,12 +24,8 @@ pub(crate) enum Action {
     Answer(Answer),
     /// Say OK and close.
     Quit,
-    /// List these connections.
-    ClientList(Which),
-    /// Close these connections. Whether somebody has to be meant; then that is all that is said.
-    ClientKill(Which, bool),
-    /// End the blocking command of a connection, as if it had timed out or with an error.
-    ClientUnblock { id: u64, is_error: bool },
+    /// Have each node do its part.
+    AskAllNodes(Box<ToAllNodes>),
     /// Become a monitor, when all before it is answered.
     Monitor,
     /// Stop the node, when all before it is answered. There is no reply.
@@ -36,6 +34,8 @@ pub(crate) enum Action {
     SendRdb(Box<RdbRequest>),
     /// Reply with the offset of the replica's link, once that includes all before it.
     AwaitOffset(OffsetReply),
+    /// Reply when the Redis replica has all before it, or after so many milliseconds.
+    AwaitReplica(Option<u64>),
     /// One request.
     Ask {
         op: Op,
@@ -52,8 +52,8 @@ pub(crate) enum Action {
     Listen(Listening),
     /// Hand a message out, when all before it is answered.
     Publish(Publish),
-    /// Tell clients of these changes of keys from now on.
-    ChooseEvents(Events),
+    /// Apply a `CONFIG SET`, when all before it is answered.
+    Configure(Box<Changes>),
     /// Have this done elsewhere, when all before it is answered.
     Errand(Errand, AfterErrand),
 }
@@ -65,14 +65,18 @@ impl Action {
 }
 
 /// What its client hears when an errand is done.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum AfterErrand {
     /// What there is to say of it.
     Ok,
     /// Who it talks to, in this protocol from now on. It may have a name for itself.
     Greet(Protocol, Option<Bytes>),
-    /// OK, and this node remembers the values for the client's database.
-    Remember(crate::Maxmemory),
+    /// OK, when the other changes of its `CONFIG SET` are applied too.
+    Configure(Box<Changes>),
+    /// This status.
+    Say(&'static str),
+    /// Nothing: the node stops.
+    Shutdown,
 }
 
 /// How the answer to a single request becomes a reply.

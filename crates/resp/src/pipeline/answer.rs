@@ -58,6 +58,7 @@ pub(crate) fn error_reply(error: &RequestError) -> Reply {
         RequestError::Overloaded(_) => "BUSY",
         RequestError::NotReady(_) => "LOADING",
         RequestError::OutOfMemory => return crate::limits::memory::out_of_memory(),
+        RequestError::OverCap => return Reply::Error(mds_commands::OVER_CAP.into()),
         RequestError::DiskFull => return Reply::Error(mds_commands::OUT_OF_SPACE.into()),
         RequestError::Unknown { .. } | RequestError::Undecided => "UNKNOWN",
         RequestError::TimedOut { .. } => "TIMEOUT",

@@ -2,8 +2,8 @@
 //!
 //! Each would have to wait for the one before, since votes keep no order among commands that are in
 //! flight together. As a transaction they keep theirs, and that nobody comes in between is what
-//! Redis may do too. They are those of one key; behind a [handover](Access::Handover), or a script
-//! that may use any key, those of any keys of its database or slot.
+//! Redis may do too. They are those of one key; behind a [handover](Access::Handover), a write
+//! with a hash tag, or a script that may use any key, those of any keys of its database or slot.
 //!
 //! **Invariant**: each command has its own answer, the one that it would have had alone. Where they
 //! are too much together nothing was done, and half as many are tried. A script that takes long
@@ -12,7 +12,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use mds_commands::{Flags, Reply};
+use mds_commands::{Flags, Handler, Reply};
 use mds_exec::{Program, Transaction};
 use mds_node::api::{Now, Op, Outcome, RequestError, RequestOptions, Submit};
 use mds_types::slot::slot_of;
@@ -77,7 +77,9 @@ impl Joinable {
         else {
             return None;
         };
-        let is_quick = program.spec().is_some_and(|row| row.has(Flags::BATCH));
+        let is_quick = program.spec().is_some_and(|row| {
+            row.has(Flags::BATCH) || row.handler == Handler::Del && keys.len() == 1
+        });
         (is_quick || program.script().is_some()).then(|| Joinable {
             keys: keys.clone(),
             access: *access,
@@ -179,6 +181,7 @@ impl RespFront {
         let (keys_max, access) = match first.access {
             Access::Everything => (BATCH_KEYS_MAX, Access::Everything),
             Access::Handover => (BATCH_KEYS_MAX, Access::Write),
+            Access::Round => (BATCH_KEYS_MAX, Access::Round),
             _ => (1, Access::Write),
         };
         let slot = (space == Space::Cluster).then(|| slot_of(&first.keys[0]));

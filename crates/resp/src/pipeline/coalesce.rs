@@ -123,7 +123,8 @@ impl RespFront {
         Some(())
     }
 
-    fn follow_snapshot(&mut self, conn: Key, job: Box<Job>) -> Option<Box<Job>> {
+    fn follow_snapshot(&mut self, conn: Key, mut job: Box<Job>) -> Option<Box<Job>> {
+        job.set_seed(self.shared.random.draw());
         let reads_same = |earlier: &&Key| {
             let earlier = self.jobs.get(**earlier);
             earlier.is_some_and(|earlier| earlier.job.only_read() == job.only_read())

@@ -14,6 +14,7 @@ pub(crate) mod coalesce;
 pub(crate) mod deferred;
 pub(crate) mod hazards;
 pub(crate) mod join;
+pub(crate) mod libraries;
 mod order;
 pub(crate) mod pause;
 pub(crate) mod results;
@@ -48,6 +49,9 @@ impl RespFront {
     pub(crate) fn advance(&mut self, now: Now, key: Key, core: &mut dyn Submit) {
         self.shared.latest_ns = now.mono_ns;
         self.shared.throttle.follow(core);
+        if !self.has_configured_scripts {
+            self.configure_scripts(core);
+        }
         while let Some(action) = self.next_action(now, key, core) {
             let Some(conn) = self.conns.get_mut(key) else {
                 return;
@@ -94,6 +98,7 @@ impl RespFront {
             }
         }
         self.submit_coalesced(now, core);
+        self.read_libraries(now, core);
         if let Some(conn) = self.conns.get_mut(key)
             && conn.input.stalled.is_some()
             && !self.command.is_empty()
@@ -107,6 +112,7 @@ impl RespFront {
             // It may be the end of a large buffer.
             conn.input.bytes = BytesMut::new();
         }
+        self.note_end_of_read(now, key);
         self.mark_dirty(key);
         self.maintain_tracking();
         self.feed_monitors();
@@ -119,9 +125,7 @@ impl RespFront {
         self.shared.memory.update_pressure();
         if conn.ending
             || conn.is_cut
-            || conn.waits.is_held
-            || conn.waits.is_waiting_for_errand
-            || conn.waits.is_waiting_for_links
+            || conn.waits.holds_next_command()
             || conn.is_full(self.shared.pipeline_max(conn))
             || conn.output.is_high(self.shared.memory.pause_bytes())
         {
@@ -173,12 +177,17 @@ impl RespFront {
                 .next(&mut conn.input.bytes, &mut self.command),
         };
         match parsed {
+            Ok(true) if self.shared.libraries.holds(now, key, conn, &self.command) => {
+                conn.input.stalled_command = std::mem::take(&mut self.command);
+                None
+            }
             Ok(true)
                 if (self.shared.pause).holds(
                     now,
                     conn,
                     &self.command,
                     &mut self.shared.scripts,
+                    &self.shared.libraries,
                 ) =>
             {
                 conn.input.stalled_command = std::mem::take(&mut self.command);
@@ -232,15 +241,7 @@ impl RespFront {
         match action {
             Action::Answer(answer) => answer_now(conn, &mut self.shared, now, answer),
             Action::Quit => conn.end_with(Reply::Ok),
-            Action::ClientList(which) => {
-                let list = Reply::verbatim(self.client_list(now, &which).into());
-                self.reply_now(now, key, list);
-            }
-            Action::ClientKill(which, is_one) => self.kill(now, key, &which, is_one),
-            Action::ClientUnblock { id, is_error } => {
-                let was_blocked = self.unblock(now, id, is_error);
-                self.reply_now(now, key, Reply::Integer(was_blocked.into()));
-            }
+            Action::AskAllNodes(asked) => self.ask_all_nodes(now, key, *asked, core),
             Action::Monitor => {
                 conn.is_monitor = true;
                 let id = conn.id;
@@ -270,6 +271,7 @@ impl RespFront {
                 self.wanted_rdbs.push((conn.id, *request));
             }
             Action::AwaitOffset(reply) => self.await_offset(now, key, reply, core),
+            Action::AwaitReplica(timeout_ms) => self.await_replica(now, key, timeout_ms, core),
             Action::Ask {
                 op,
                 access,
@@ -302,58 +304,35 @@ impl RespFront {
             }
             Action::Exec(mut queue, replicas) => {
                 queue.recheck(now, conn, &mut self.shared.refusals);
-                let mut action = commands::execute(now, conn, *queue, replicas);
+                let mut action =
+                    commands::execute(now, self.shared.random.draw(), conn, *queue, replicas);
                 if let Some(database) = order::sequenced(conn) {
                     action = order::through_sequencer(conn, database, action);
                 }
-                let is_lone = conn.slots.is_empty() && matches!(action, Action::Ask { .. });
-                conn.transaction.lone_exec = is_lone.then(|| conn.slots.next_slot());
                 self.start(now, key, action, core);
             }
-            Action::Listen(listening) => {
-                let all = commands::listen(conn, &mut self.shared, listening);
-                let mut all = all.into_iter();
-                // In a transaction the command has one place, and further replies follow `EXEC`'s.
-                let is_queued = conn.transaction.deferred.is_some();
-                if let Some(first) = all.next() {
-                    answer_now(conn, &mut self.shared, now, Answer::Reply(first));
-                }
-                for said in all {
-                    match is_queued {
-                        true => self.shared.memory.push(conn, &said),
-                        false => conn.answer_now(Answer::Reply(said)),
-                    }
-                }
-            }
+            Action::Listen(listening) => self.listen(now, key, listening, core),
             Action::Publish(message) => self.publish(now, key, message, core),
-            Action::ChooseEvents(events) => {
-                core.choose_events(now, events);
-                self.reply_now(now, key, Reply::Ok);
+            Action::Configure(changes) => {
+                let slot = conn.reserve_slot();
+                self.configure(now, key, slot, *changes, core);
             }
             Action::Errand(errand, after) => self.begin_errand(key, errand, after),
-            Action::Run(job) => {
+            Action::Run(mut job) => {
+                job.set_seed(self.shared.random.draw());
+                if let Job::Census(census) = &mut *job {
+                    census.begin(now, &mut self.shared.keyspaces);
+                }
                 let (keys, access) = job.keys();
                 conn.hazards.enter(keys, access);
                 let running = RunningJob::new(key, conn.reserve_slot(), space, *job, core);
                 let reads_one_key = running.job.only_read().is_some();
                 let is_census = matches!(running.job, Job::Census(_));
-                let mut is_started = true;
-                if is_census {
-                    let keyspace = self.shared.keyspaces.of(running.job.space(running.space));
-                    // Otherwise it waits for the count of another client.
-                    is_started = keyspace.is_due(now);
-                    if is_started {
-                        keyspace.begin(now);
-                    }
-                }
                 let waits = running.job.waits();
                 let job = self.jobs.insert(running);
                 conn.waits.blocked = waits.then_some(job);
                 if is_census {
                     self.censuses.push(job);
-                }
-                if !is_started {
-                    return;
                 }
                 if reads_one_key {
                     self.coalescer.snapshots.push(job);
@@ -395,7 +374,7 @@ impl RespFront {
 }
 
 /// Answers the command in hand.
-fn answer_now(conn: &mut Conn, shared: &mut Shared, now: Now, answer: Answer) {
+pub(crate) fn answer_now(conn: &mut Conn, shared: &mut Shared, now: Now, answer: Answer) {
     shared
         .refusals
         .note_script_errors(now, conn, conn.slots.begun, &answer);
@@ -430,11 +409,7 @@ pub(crate) fn answer_later(
 /// Whether a command may start beside those of its connection that are in flight.
 fn may_start(conn: &Conn, action: &Action) -> bool {
     match action {
-        Action::Answer(_)
-        | Action::Quit
-        | Action::ClientList(_)
-        | Action::ClientKill(..)
-        | Action::ClientUnblock { .. } => true,
+        Action::Answer(_) | Action::Quit | Action::AskAllNodes(_) => true,
         Action::Ask {
             op, key, access, ..
         } => {
@@ -446,15 +421,18 @@ fn may_start(conn: &Conn, action: &Action) -> bool {
                     && matches!(op, Op::Get { .. })
                     && conn.hazards.are_all(Access::Read)
         }
-        Action::Exec(..)
-        | Action::Listen(_)
-        | Action::Monitor
-        | Action::Shutdown
-        | Action::SendRdb(_)
+        // These take the next answer for their own, or write to the client at once.
+        Action::Exec(..) | Action::Monitor | Action::Shutdown | Action::SendRdb(_) => {
+            conn.is_settled()
+        }
+        Action::Listen(_)
         | Action::AwaitOffset(_)
+        | Action::AwaitReplica(_)
         | Action::Publish(_)
-        | Action::ChooseEvents(_)
+        | Action::Configure(_)
         | Action::Errand(..) => conn.hazards.allows_everything(),
+        // It counts the keys that earlier commands write.
+        Action::Run(job) if matches!(**job, Job::Census(_)) => !conn.hazards.is_busy(),
         Action::Run(job) => {
             let (keys, access) = job.keys();
             conn.hazards.allows_all(keys, access)

@@ -2,6 +2,7 @@
 //!
 //! The sequencer runs a node's commands in the order in which they were submitted, so a pipeline
 //! is submitted at once. A read of one key that comes on its own takes a quorum read instead.
+//! The reads of the replica port all take the sequencer's route, and this node runs them in order.
 //!
 //! **Invariant**: while a connection has a request in flight that does not go through the sequencer
 //! of its database, it has no other. Reads with an R of the connection's own choice are exempt
@@ -24,10 +25,15 @@ pub(crate) fn sequenced(conn: &Conn) -> Option<u8> {
         .filter(|_| !planted!(PipelineOrderedByKey))
 }
 
+fn has_own_quorum(conn: &Conn) -> bool {
+    conn.session.consistency.read_quorum.is_some() && !conn.session.allows_stale
+}
+
 /// Has the sequencer of `database` do an action, if it can and should.
 pub(crate) fn through_sequencer(conn: &Conn, database: u8, action: Action) -> Action {
-    let is_weak = conn.session.consistency.read_quorum.is_some();
-    let is_pipelined = !conn.input.bytes.is_empty() || conn.hazards.is_busy();
+    let is_weak = has_own_quorum(conn);
+    let is_pipelined =
+        !conn.input.bytes.is_empty() || conn.hazards.is_busy() || conn.session.allows_stale;
     let access = Access::Ordered(database);
     match action {
         Action::Ask {
@@ -70,10 +76,9 @@ fn read(keys: Vec<Bytes>, program: Program, access: Access) -> Action {
 
 /// Whether an action of a connection with a sequencer has to wait, whatever its keys are.
 pub(crate) fn has_to_wait(conn: &Conn, database: u8, action: &Action) -> Option<bool> {
-    let is_weak =
-        conn.session.consistency.read_quorum.is_some() && conn.hazards.are_all(Access::Read);
+    let is_weak = has_own_quorum(conn) && conn.hazards.are_all(Access::Read);
     match action {
-        Action::Exec(queue, _) if queue.is_one_request() => {
+        Action::Exec(queue, _) if queue.is_one_request(!has_own_quorum(conn)) => {
             Some(!conn.hazards.allows_all(&[], Access::Ordered(database)))
         }
         Action::Ask {
@@ -82,7 +87,6 @@ pub(crate) fn has_to_wait(conn: &Conn, database: u8, action: &Action) -> Option<
         } => None,
         Action::Ask { .. } if is_weak => None,
         Action::Run(job) if is_weak && job.only_read().is_some() => None,
-        Action::Run(job) if matches!(**job, Job::Census(_)) => Some(false),
         Action::Ask { .. } | Action::Run(_) => Some(conn.hazards.is_busy()),
         _ => None,
     }

@@ -11,9 +11,10 @@
 //! 3. Each node ends a pause by its own monotonic clock, even if it is cut off.
 
 use mds_commands::{Flags, Handler, Spec, find_public};
-use mds_node::api::{Now, Op, Submit};
+use mds_node::api::{Now, Submit};
 use mds_node::wire;
 
+use super::libraries::LibraryCache;
 use crate::codec::Command;
 use crate::commands::known_scripts::KnownScripts;
 use crate::connection::Conn;
@@ -31,8 +32,6 @@ pub(crate) struct Pause {
     is_all: bool,
     /// Connections with a command that waits.
     pub(crate) conns: Vec<Key>,
-    /// Calls of functions that have turned out to write, with their requests.
-    pub(crate) jobs: Vec<(Key, Vec<(u32, Op)>)>,
 }
 
 impl Pause {
@@ -88,6 +87,7 @@ impl Pause {
         conn: &Conn,
         command: &Command,
         scripts: &mut KnownScripts,
+        libraries: &LibraryCache,
     ) -> bool {
         if !self.is_on(now.mono_ns)
             || conn.transaction.deferred.is_some()
@@ -105,6 +105,14 @@ impl Pause {
         self.is_all
             || match &conn.transaction.queue {
                 Some(queue) => spec.handler == Handler::Exec && queue.may_write(),
+                None if row.handler == Handler::Fcall => {
+                    let found = libraries
+                        .latest()
+                        .ok()
+                        .and_then(|all| all.find(command.arg(1)));
+                    !row.has(Flags::READONLY)
+                        && found.is_some_and(|(_, function)| !function.is_read())
+                }
                 None => may_write(row, command, scripts),
             }
     }
@@ -114,8 +122,8 @@ fn after(now_ns: u64, ms: u64) -> u64 {
     now_ns.saturating_add(ms.saturating_mul(1_000_000))
 }
 
-/// Whether Redis' `PAUSE WRITE` holds this command. `FCALL` is held when its function is known.
-fn may_write(row: &Spec, command: &Command, scripts: &mut KnownScripts) -> bool {
+/// Whether Redis' `PAUSE WRITE` holds this command. It does not look `FCALL` up.
+pub(crate) fn may_write(row: &Spec, command: &Command, scripts: &mut KnownScripts) -> bool {
     let text = match row.handler {
         Handler::Eval | Handler::EvalSha if row.has(Flags::READONLY) => return false,
         Handler::Eval => Some(command.share(1)),
@@ -141,9 +149,6 @@ impl RespFront {
     pub(crate) fn end_pause(&mut self, now: Now, core: &mut dyn Submit) {
         if self.shared.pause.is_on(now.mono_ns) {
             return;
-        }
-        for (job, wanted) in std::mem::take(&mut self.shared.pause.jobs) {
-            self.advance_job(now, job, wanted, core);
         }
         for key in std::mem::take(&mut self.shared.pause.conns) {
             if let Some(conn) = self.conns.get_mut(key) {

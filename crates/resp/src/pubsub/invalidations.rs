@@ -23,6 +23,7 @@ use mds_node::front::{ChangeReport, Coverage, KeyChange};
 use mds_types::database::{LIBRARIES, client_key, database_of};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::redirects::Listeners;
 use super::tracking::{ReadKeys, Stale, list};
 use crate::connection::Conn;
 use crate::front::RespFront;
@@ -148,6 +149,7 @@ pub(crate) struct Trackers {
     /// Those that are closed, or have turned it off, are removed in the next round.
     ids: BTreeSet<u64>,
     pub(crate) table: Table,
+    pub(crate) listeners: Listeners,
     recent: RecentChanges,
     /// `tracking-table-max-keys`. 0: only the memory is limited.
     pub(crate) keys_max: usize,
@@ -164,6 +166,7 @@ impl Default for Trackers {
         Trackers {
             ids: BTreeSet::new(),
             table: Table::default(),
+            listeners: Listeners::default(),
             recent: RecentChanges::default(),
             keys_max: 1_000_000,
             is_flush_due: false,
@@ -430,25 +433,60 @@ impl RespFront {
         let Some(conn) = self.conns.get(key) else {
             return;
         };
-        let redirect = conn.caching.tracking.as_ref().and_then(|it| it.redirect);
-        let id = redirect.unwrap_or(conn.id);
-        let target = self.by_id.get(&id).copied();
-        let listener = target.and_then(|it| Some((it, self.conns.get_mut(it)?)));
-        let Some((target, listener)) = listener.filter(|(_, it)| redirect.is_none() || !it.ending)
-        else {
-            return self.report_broken_redirect(key, id);
+        let tracking = conn.caching.tracking.as_ref();
+        let redirect = tracking.and_then(|tracking| tracking.redirect);
+        let target = match (
+            redirect,
+            tracking.and_then(|tracking| tracking.redirect_node),
+        ) {
+            (Some(client), Some(node)) => return self.send_to_listener(node, client, stale),
+            (Some(client), None) => match self.key_of_client(client) {
+                Some(target) => target,
+                None => return self.report_broken_redirect(key, client),
+            },
+            (None, _) => key,
+        };
+        if !self.push_invalidation(target, stale, redirect.is_some()) {
+            self.retry_invalidation(key);
+        }
+    }
+
+    /// Writes an invalidation to a connection. False if that cannot take any yet.
+    pub(super) fn push_invalidation(
+        &mut self,
+        key: Key,
+        stale: Stale,
+        is_redirected: bool,
+    ) -> bool {
+        let Some(listener) = self.conns.get_mut(key) else {
+            return false;
         };
         let head = if listener.protocol == Protocol::Resp3 {
             &["invalidate"][..]
-        } else if redirect.is_some() && !listener.subscribed.is_empty() {
+        } else if is_redirected && !listener.subscribed.is_empty() {
             // As in Redis, any subscription will do.
             &["message", INVALIDATE_CHANNEL]
         } else {
-            return self.retry_invalidation(key);
+            return false;
         };
         let words = head.iter().map(|word| Reply::text(word));
         listener.push_when(&Reply::Push(words.chain([list(stale)]).collect()), false);
-        self.note_output(target);
+        self.note_output(key);
+        true
+    }
+
+    /// The client of another node to which connections redirect is gone.
+    pub(super) fn end_redirects_to(&mut self, client: u64) {
+        for id in self.shared.trackers.ids.clone() {
+            if let Some(&key) = self.by_id.get(&id)
+                && let Some(conn) = self.conns.get_mut(key)
+                && let Some(tracking) = &mut conn.caching.tracking
+                && tracking.redirect == Some(client)
+                && tracking.redirect_node.take().is_some()
+            {
+                self.report_broken_redirect(key, client);
+            }
+        }
     }
 
     fn retry_invalidation(&mut self, key: Key) {

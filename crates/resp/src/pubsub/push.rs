@@ -3,13 +3,17 @@
 use bytes::Bytes;
 use mds_commands::Reply;
 use mds_node::api::{Change, Now, Outcome, RequestError, Submit};
-use mds_node::wire::Publish;
+use mds_node::wire::{FrontRequestKind, Publish};
 
 use super::invalidations::INVALIDATE_CHANNEL;
+use crate::commands::{self, Listening};
 use crate::connection::Conn;
 use crate::connection::space::Space;
 use crate::front::RespFront;
 use crate::nodes::failover::SWITCH_CHANNEL;
+use crate::nodes::requests::{self, ToAllNodes};
+use crate::pipeline::answer::Answer;
+use crate::pipeline::answer_now;
 use crate::slab::Key;
 
 /// Whether a connection depends on messages of other nodes. Invalidations recover from a loss by
@@ -22,14 +26,41 @@ fn needs_other_nodes(conn: &Conn) -> bool {
 }
 
 impl RespFront {
+    /// Changes a client's subscriptions. It is told so once all nodes count them.
+    pub(crate) fn listen(
+        &mut self,
+        now: Now,
+        key: Key,
+        listening: Listening,
+        core: &mut dyn Submit,
+    ) {
+        let Some(conn) = self.conns.get_mut(key) else {
+            return;
+        };
+        let mut replies = commands::listen(conn, &mut self.shared, listening).into_iter();
+        let Some(first) = replies.next() else {
+            return;
+        };
+        // In a transaction the command has one place, and further replies follow `EXEC`'s.
+        if conn.transaction.deferred.is_some() {
+            answer_now(conn, &mut self.shared, now, Answer::Reply(first));
+            return replies.for_each(|reply| self.shared.memory.push(conn, &reply));
+        }
+        let slot = conn.reserve_slot();
+        replies.for_each(|reply| conn.answer_now(Answer::Reply(reply)));
+        let confirmation = requests::Outcome::Confirmation(first);
+        let asked = ToAllNodes::new(FrontRequestKind::Sync, confirmation);
+        self.ask_for_slot(now, key, slot, asked, core);
+    }
+
     /// Publishes a client's message. If the client is a subscriber too, the reply comes first.
     pub(crate) fn publish(&mut self, now: Now, key: Key, message: Publish, core: &mut dyn Submit) {
         let Some(conn) = self.conns.get(key) else {
             return;
         };
-        let elsewhere = self.shared.peers.receivers(&message, conn.space, core);
+        let count = self.shared.receivers(&message, conn.space, core);
         let receivers = self.shared.subscriptions.receivers(&message);
-        self.reply_now(now, key, Reply::length(receivers.len() + elsewhere));
+        self.reply_now(now, key, Reply::length(count));
         if core.publish(now, message) {
             self.deliver(receivers);
         }

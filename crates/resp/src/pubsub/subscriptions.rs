@@ -1,11 +1,14 @@
 //! Who listens to what is published.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_node::wire::Publish;
 
 use mds_commands::{Reply, glob};
+
+use super::audience::ListenerCounts;
 
 /// The memory that a subscription takes besides its name.
 pub const SUBSCRIPTION_OVERHEAD_BYTES: usize = 320;
@@ -75,6 +78,8 @@ pub(crate) struct Subscriptions {
     bytes: usize,
     /// What other nodes have not been told of yet.
     changed: Names,
+    /// Their counts, together with those of other nodes.
+    pub(crate) counts: Arc<ListenerCounts>,
 }
 
 fn bytes_of(name: &[u8]) -> usize {
@@ -95,6 +100,7 @@ impl Subscriptions {
         if listeners.insert(conn) {
             self.bytes += bytes_of(name);
         }
+        self.counts.set_own(kind, name, listeners.len());
         self.changed.insert((kind, name.clone()));
     }
 
@@ -106,6 +112,7 @@ impl Subscriptions {
         if listeners.remove(&conn) {
             self.bytes -= bytes_of(&name.1);
         }
+        self.counts.set_own(kind, &name.1, listeners.len());
         self.changed.insert(name.clone());
         if listeners.is_empty() {
             self.listeners.remove(&name);

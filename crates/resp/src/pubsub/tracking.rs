@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use mds_commands::Reply;
+use mds_types::NodeId;
 
 /// Prefixes that one client names, at most.
 pub const PREFIXES_MAX: usize = 1024;
@@ -92,8 +93,9 @@ struct Due {
 pub(crate) struct Tracking {
     pub(crate) mode: Mode,
     pub(crate) is_noloop: bool,
-    /// The connection that hears it instead.
+    /// The ID of the client that hears it instead, and its node if that is another.
     pub(crate) redirect: Option<u64>,
+    pub(crate) redirect_node: Option<NodeId>,
     /// That one is gone.
     pub(crate) is_broken: bool,
     /// What `CLIENT CACHING` has said of the next command.

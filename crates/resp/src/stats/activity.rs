@@ -137,7 +137,7 @@ fn connection(conn: &Conn, now: Now) -> Connection {
     );
     let (age_s, idle_s) = conn.client.age_and_idle(now);
     Connection {
-        id: conn.id,
+        id: conn.client.id,
         address: conn.peer.clone(),
         name: text(&conn.client.name),
         library: library.trim().to_owned(),

@@ -1,7 +1,7 @@
 //! How many keys there are: for `INFO`, which tools ask every few seconds.
 //!
-//! A count usually reads the store's totals, but reads all keys where those are missing. So the
-//! pause between two counts follows their duration, and a client waits for a count only briefly.
+//! A count usually reads the store's totals, so each `INFO` has its own. It reads all keys where
+//! those are missing. While counts are that slow, clients get the last result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,54 +11,68 @@ use mds_types::Census;
 
 use crate::connection::space::Space;
 
-/// What was counted is good for so long at least.
-const FRESH: Duration = Duration::from_secs(5);
-
-/// The pause after a count is so many times the shorter of the last two durations. One slow count
-/// may have waited for a start or a failover.
+/// The pause after two slow counts is so many times the shorter one. A single one may have waited
+/// for a start or a failover.
 const REST_TIMES: u64 = 20;
 
 /// Clients wait for a count until it has run for so long.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// Whether clients have waited long enough for the count that began at this time.
+pub(crate) fn is_overdue(since_ns: u64, now: Now) -> bool {
+    Duration::from_nanos(now.mono_ns.saturating_sub(since_ns)) >= WAIT_MAX
+}
+
 /// The keys of one port, by database.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Keyspace {
     counted: BTreeMap<u8, Census>,
-    /// While it is being counted: since when, monotonic nanoseconds.
-    since_ns: Option<u64>,
+    /// When the count of `counted` has begun, and those that are running. Monotonic nanoseconds.
+    counted_ns: u64,
+    running_ns: Vec<u64>,
     /// When it is to be counted anew.
     next_ns: u64,
-    /// The duration of the last count.
+    /// The duration and the end of the last count.
     took_ns: u64,
+    ended_ns: u64,
 }
 
 impl Keyspace {
     /// Whether to count now.
     pub(crate) fn is_due(&self, now: Now) -> bool {
-        self.since_ns.is_none() && now.mono_ns >= self.next_ns
+        let is_stuck = self
+            .running_ns
+            .first()
+            .is_some_and(|since_ns| is_overdue(*since_ns, now));
+        !is_stuck && now.mono_ns >= self.next_ns
     }
 
-    /// Whether a count is running, and clients still wait for it.
-    pub(crate) fn is_awaited(&self, now: Now) -> bool {
-        let ran_for = |since_ns| Duration::from_nanos(now.mono_ns.saturating_sub(since_ns));
-        self.since_ns
-            .is_some_and(|since_ns| ran_for(since_ns) < WAIT_MAX)
-    }
-
-    /// The count has begun: nobody else begins one before it is over.
+    /// A count begins.
     pub(crate) fn begin(&mut self, now: Now) {
-        self.since_ns = Some(now.mono_ns);
+        self.running_ns.push(now.mono_ns);
     }
 
-    /// The count is over; none: it has failed.
-    pub(crate) fn end(&mut self, now: Now, counted: Option<BTreeMap<u8, Census>>) {
-        let took_ns = now.mono_ns - self.since_ns.take().unwrap_or(now.mono_ns);
-        let rest_ns = (took_ns.min(self.took_ns) * REST_TIMES).max(FRESH.as_nanos() as u64);
-        self.took_ns = took_ns;
-        self.next_ns = now.mono_ns + rest_ns;
-        if let Some(counted) = counted {
+    /// The count that began at this time is over; none: it has failed.
+    pub(crate) fn end(&mut self, since_ns: u64, now: Now, counted: Option<BTreeMap<u8, Census>>) {
+        if let Some(index) = self.running_ns.iter().position(|own| *own == since_ns) {
+            self.running_ns.remove(index);
+        }
+        // Counts that have overlapped have waited for the same thing.
+        if since_ns >= self.ended_ns {
+            let took_ns = now.mono_ns - since_ns;
+            let shorter_ns = took_ns.min(self.took_ns);
+            let are_slow = Duration::from_nanos(shorter_ns) >= WAIT_MAX;
+            self.next_ns = if are_slow {
+                now.mono_ns + shorter_ns * REST_TIMES
+            } else {
+                0
+            };
+            self.took_ns = took_ns;
+            self.ended_ns = now.mono_ns;
+        }
+        if let Some(counted) = counted.filter(|_| since_ns >= self.counted_ns) {
             self.counted = counted;
+            self.counted_ns = since_ns;
         }
     }
 
@@ -110,10 +124,11 @@ mod tests {
     fn only_repeated_slow_counts_lengthen_the_pause() {
         let mut keyspace = Keyspace::default();
         keyspace.begin(at(0));
-        keyspace.end(at(2), None);
-        assert!(keyspace.is_due(at(7)));
+        assert!(keyspace.is_due(at(0)) && !keyspace.is_due(at(1)));
+        keyspace.end(0, at(2), None);
+        assert!(keyspace.is_due(at(2)));
         keyspace.begin(at(7));
-        keyspace.end(at(9), None);
+        keyspace.end(at(7).mono_ns, at(9), None);
         assert!(!keyspace.is_due(at(48)));
         assert!(keyspace.is_due(at(49)));
     }

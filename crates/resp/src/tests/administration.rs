@@ -186,14 +186,14 @@ fn a_pause_reaches_other_nodes_and_can_always_be_ended() {
     let stale = first.front.take_news();
     second.pass_ms(0);
     for news in first.front.all_news() {
-        second.front.on_news(mds_types::NodeId(2), news);
+        second.hear(mds_types::NodeId(2), news);
     }
     assert_eq!(second.other("ping\r\necho a"), "");
     assert!(second.front.is_paused(OTHER));
     assert_eq!(second.text("client unpause"), "+OK\r\n");
     assert_eq!(second.other(""), "+PONG\r\n$1\r\na\r\n");
     for news in stale {
-        second.front.on_news(mds_types::NodeId(2), news);
+        second.hear(mds_types::NodeId(2), news);
     }
     assert_eq!(second.other("ping"), "+PONG\r\n");
 }
@@ -253,22 +253,15 @@ fn saving_is_refused_where_success_would_mislead() {
         is_durable: false,
         ..ClientSettings::default()
     };
-    let with_dump = ClientSettings {
-        has_old_dump: true,
-        ..ClientSettings::default()
-    };
-    for (settings, cause) in [(unsynced, "fsync"), (with_dump, "dump.rdb")] {
-        for command in ["save", "bgsave"] {
-            let reply = Client::with_settings(settings).text(command);
-            assert!(
-                reply.starts_with("-ERR") && reply.contains(cause),
-                "{reply}"
-            );
-        }
-    }
     let mut client = Client::with_settings(unsynced);
-    assert!(client.text("waitaof 1 0 0").starts_with("-ERR"));
-    assert!(!client.text("info").contains("rdb_changes_since_last_save"));
+    for command in ["save", "bgsave", "shutdown save", "waitaof 1 0 0"] {
+        assert!(client.text(command).contains("fsync"), "{command}");
+    }
+    assert!(!client.front.take_shutdown());
+    assert!(Client::new().text("bgsave").contains("Cluster port"));
+    let mut client = Client::new();
+    client.front.shared.config.rdb_file.has_old_aof = true;
+    assert!(client.text("bgrewriteaof").contains("out of date"));
 }
 
 #[test]
@@ -288,7 +281,7 @@ fn every_setting_accepts_its_own_value() {
     let all = client.text("config get *");
     let words: Vec<&str> = all.split("\r\n").skip(2).step_by(2).collect();
     assert!(words.len() > 100);
-    for pair in words.chunks_exact(2) {
+    for pair in words.as_chunks::<2>().0 {
         let set = format!("config set {} \"{}\"", pair[0], pair[1]);
         assert_eq!(client.text(&set), "+OK\r\n", "{set}");
     }

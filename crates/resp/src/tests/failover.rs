@@ -42,7 +42,7 @@ fn subscribers_hear_twice_of_a_node_that_stays_down_under_a_name_asked_elsewhere
     let mut client = single();
     client.text("subscribe +switch-master");
     for news in news_after(single(), "sentinel get-master-addr-by-name shop") {
-        client.front.on_news(NodeId(3), news);
+        client.hear(NodeId(3), news);
     }
     client.core.unready = vec![NodeId(2)];
     assert_eq!(pass(&mut client, 250), "");
@@ -73,7 +73,7 @@ fn go_redis(addresses: [&str; 2]) -> Client {
     let mut client = single();
     for (node, address) in ALL[1..].iter().zip(addresses) {
         let single_addr = address.to_owned();
-        client.front.on_news(
+        client.hear(
             *node,
             News {
                 single_addr,
@@ -149,7 +149,7 @@ fn the_sentinel_port_lists_the_reachable_sentinel_ports_of_other_nodes() {
             sentinel_addr: listen.to_owned(),
             ..News::default()
         };
-        client.front.on_news(NodeId(2), news);
+        client.hear(NodeId(2), news);
         let reply = client.text("sentinel sentinels mymaster");
         let words = Vec::from_iter(reply.lines().filter(|line| !line.starts_with('$')));
         assert!(words.join(" ").contains(expected), "{listen}: {words:?}");
@@ -201,7 +201,7 @@ fn a_node_is_named_by_the_address_that_it_reports() {
         single_addr: "db2.example.org:16379".to_owned(),
         ..News::default()
     };
-    client.front.on_news(NodeId(2), news);
+    client.hear(NodeId(2), news);
     client.core.unready = vec![NodeId(1)];
     assert_eq!(
         client.text("sentinel get-master-addr-by-name shop"),
@@ -268,7 +268,7 @@ fn a_node_that_is_cut_off_redirects_lasting_connections_from_hosts_of_cluster_cl
     pass(&mut client, 1_000);
     assert_eq!(client.text("get k"), "$-1\r\n");
     for news in news_after(Client::new(), "cluster slots") {
-        client.front.on_news(NodeId(2), news);
+        client.hear(NodeId(2), news);
     }
     for _ in 0..2 {
         let answer = client.text("get k");

@@ -21,7 +21,9 @@ use mds_node::wire::Publish;
 use mds_protocol::Placement;
 use mds_testdb::{MemoryDatabase, PARTITIONS, three_members};
 use mds_types::database::{client_key, database_of};
-use mds_types::{ClusterId, Epoch, Hlc, MemberInfo, NodeId, Record, TopologyVersion, Version};
+use mds_types::{
+    ClusterId, Epoch, EvictionPolicy, Hlc, MemberInfo, NodeId, Record, TopologyVersion, Version,
+};
 
 pub(super) struct FakeCore {
     /// Nodes that are alive, but do not serve.
@@ -94,17 +96,32 @@ impl FakeCore {
                 bytes_max,
                 policy,
             } => {
-                if bytes_max.is_none() || policy == Some(mds_types::EvictionPolicy::AllKeys) {
-                    view.volatile_databases.remove(&database);
-                } else if policy.is_some() {
-                    view.volatile_databases.insert(database);
+                let kept = view.limit_or_cap_of(database).map(|(_, policy)| policy);
+                view.volatile_databases.remove(&database);
+                view.bounds.remove(&database);
+                view.size_caps.remove(&database);
+                if let Some(bytes) = bytes_max {
+                    let policy = policy.or(kept);
+                    if policy == Some(EvictionPolicy::NoEviction) {
+                        view.size_caps.insert(database, bytes);
+                    } else {
+                        view.bounds.insert(database, bytes);
+                    }
+                    let is_volatile = policy == Some(EvictionPolicy::Volatile);
+                    view.volatile_databases
+                        .extend(is_volatile.then_some(database));
                 }
-                let bounds = &mut view.bounds;
-                bounds.remove(&database);
-                bounds.extend(bytes_max.map(|bytes| (database, bytes)));
                 ErrandDone::Changed
             }
             Errand::DrawPassword { bits } => ErrandDone::Drawn("4".repeat(bits.div_ceil(4))),
+            Errand::RemoveBounds(databases) => {
+                view.bounds
+                    .retain(|database, _| !databases.contains(database));
+                view.volatile_databases
+                    .retain(|database| !databases.contains(database));
+                ErrandDone::Changed
+            }
+            Errand::Save { .. } => ErrandDone::Changed,
         };
         Ok(done)
     }

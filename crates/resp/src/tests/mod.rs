@@ -5,11 +5,13 @@ mod administration;
 mod blocked;
 mod coalescing;
 mod dismissal;
+mod exact_replies;
 mod failover;
 mod fake;
 mod joins;
 mod load;
 mod memory;
+mod one_server;
 mod one_slot;
 mod pipeline_batches;
 mod pipelines;
@@ -61,17 +63,25 @@ impl Client {
             address: format!(":{}", settings.single_port),
             names: vec!["mymaster".to_owned()],
             listen: Some(([0, 0, 0, 0], 26_379).into()),
+            replica_listen: Some(([0, 0, 0, 0], 20_101).into()),
         };
         let mut front = RespFront::with_settings(1, settings).with_sentinel(sentinel);
+        let core = FakeCore::new();
+        front.confirm_logins(&core);
         front.open(CONN, "192.0.2.1:5555".to_owned());
         Client {
             front,
-            core: FakeCore::new(),
+            core,
             now: Now {
                 mono_ns: 1_000_000_000,
                 wall_us: 1_700_000_000_000_000,
             },
         }
+    }
+
+    /// The front-end gets news of another node.
+    fn hear(&mut self, from: mds_types::NodeId, news: mds_node::wire::News) {
+        self.front.on_news(self.now, from, news, &mut self.core);
     }
 
     fn send(&mut self, bytes: &[u8]) {

@@ -458,8 +458,9 @@ fn without_a_session_reads_carry_no_token_and_writes_still_do() {
 }
 
 #[test]
-fn a_deletion_reads_first_and_writes_even_if_nothing_was_there() {
+fn a_weak_deletion_reads_first_and_writes_even_if_nothing_was_there() {
     let mut client = Client::new();
+    client.text("mds.consistency r 1");
     assert_eq!(client.text("del k k"), ":0\r\n");
     let ops: Vec<Op> = client
         .core

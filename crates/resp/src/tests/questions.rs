@@ -73,7 +73,7 @@ fn functions_and_transactions_can_ask_and_pipelines_keep_their_order() {
 #[test]
 fn random_keys_exist_until_the_database_is_empty() {
     let mut client = Client::single();
-    let keys = mds_exec::SAMPLE_KEYS + 3;
+    let keys = 515;
     let pairs: String = (0..keys).map(|number| format!(" {number} v")).collect();
     client.text(&format!("MSET{pairs}"));
     let text = "local n = 0 while true do local key = redis.call('randomkey') \

@@ -114,7 +114,7 @@ fn the_link_answers_a_question_only_with_a_later_snapshot() {
         front.on_link_report(CONN, LinkReport { link, answered });
         front.take_news().pop().unwrap()
     };
-    asking.front.on_news(NodeId(2), report(0, 700));
+    asking.hear(NodeId(2), report(0, 700));
     let stale = report(0, 800);
     let unreached = format!("master_repl_offset:{}", 700 + (1_u64 << 40));
     assert!(asking.text("INFO replication clients").contains(&unreached));
@@ -126,16 +126,16 @@ fn the_link_answers_a_question_only_with_a_later_snapshot() {
 
     assert_eq!(asking.text("ROLE"), "");
     let question = asking.front.take_news().pop().unwrap();
-    asking.front.on_news(NodeId(2), stale);
+    asking.hear(NodeId(2), stale);
     assert_eq!(asking.front.take_output(CONN), None);
 
-    linked.front.on_news(NodeId(1), question);
+    linked.hear(NodeId(1), question);
     let events = linked.front.take_link_events();
     assert_eq!(events, [(CONN, LinkEvent::OffsetWanted(1))]);
     let link = online_link(900);
     let front = &mut linked.front;
     front.on_link_report(CONN, LinkReport { link, answered: 1 });
-    asking.front.on_news(NodeId(2), front.take_news().remove(0));
+    asking.hear(NodeId(2), front.take_news().remove(0));
     let reply = asking.front.take_output(CONN).unwrap();
     assert!(reply.starts_with(b"*3\r\n$6\r\nmaster\r\n:900\r\n"));
 }
@@ -148,7 +148,7 @@ fn a_link_that_has_ended_or_does_not_answer_shows_an_offset_that_no_replica_has(
         replica_link: Some(online_link(700)),
         ..News::default()
     };
-    client.front.on_news(NodeId(2), news);
+    client.hear(NodeId(2), news);
     assert_eq!(client.text("ROLE"), "");
     let later = Now {
         mono_ns: u64::MAX / 2,
@@ -165,14 +165,14 @@ fn a_link_that_has_ended_or_does_not_answer_shows_an_offset_that_no_replica_has(
         }),
         ..News::default()
     };
-    client.front.on_news(NodeId(2), stalled);
+    client.hear(NodeId(2), stalled);
     assert!(client.text("ROLE").contains(&unreached));
 
     let restarted = News {
         begins: true,
         ..News::default()
     };
-    client.front.on_news(NodeId(2), restarted);
+    client.hear(NodeId(2), restarted);
     let info = client.text("INFO replication");
     assert!(info.contains("connected_slaves:0") && info.contains(&unreached));
 }
@@ -184,7 +184,7 @@ fn sentinels_and_refused_replicas_are_reported_while_they_are_there() {
         replica_link: Some(online_link(700)),
         ..News::default()
     };
-    client.front.on_news(NodeId(2), news);
+    client.hear(NodeId(2), news);
     let (replies, _) = psync(&mut client, "REPLCONF capa psync2");
     assert!(
         replies.contains("-NOMASTERLINK the cluster has"),
@@ -225,13 +225,50 @@ fn a_link_has_witnesses_for_as_long_as_any_node_runs() {
         linked.front.close(CONN);
         let mut running = Client::single();
         for news in linked.front.take_news() {
-            running.front.on_news(NodeId(2), news);
+            running.hear(NodeId(2), news);
         }
         let mut restarted = Client::single();
         for news in running.front.all_news() {
-            restarted.front.on_news(NodeId(3), news);
+            restarted.hear(NodeId(3), news);
         }
         assert_eq!(has_witness(running), expected);
         assert_eq!(has_witness(restarted), expected);
     }
+}
+
+#[test]
+fn wait_counts_the_replica_when_it_has_acknowledged_the_writes_so_far() {
+    let report = |offset, acknowledged, offset_answers| News {
+        replica_link: Some(ReplicaLink {
+            acknowledged,
+            ..online_link(offset)
+        }),
+        offset_answers,
+        ..News::default()
+    };
+    let mut client = Client::single();
+    client.hear(NodeId(2), report(700, 700, Vec::new()));
+    assert_eq!(client.text("SET k v\r\nWAIT 1 0\r\nPING"), "+OK\r\n");
+    let question = client.front.take_news().pop().unwrap().offset_question;
+    client.hear(NodeId(2), report(800, 800, Vec::new()));
+    client.hear(NodeId(2), report(900, 800, Vec::from_iter(question)));
+    assert_eq!(client.output(), b"");
+    client.hear(NodeId(2), report(950, 900, Vec::new()));
+    assert_eq!(client.output(), b":1\r\n+PONG\r\n");
+
+    assert_eq!(client.text("WAIT 1 50"), "");
+    client.now.mono_ns += 50_000_000;
+    client.front.on_time(client.now, &client.core);
+    assert_eq!(client.output(), b":0\r\n");
+
+    // The nodes do not stand in for a replica whose link has just failed.
+    client.core.unready = vec![NodeId(2)];
+    assert_eq!(client.text("SET k w\r\nWAIT 1 0"), "+OK\r\n");
+    client.send_as_other("CLIENT UNBLOCK 7");
+    assert_eq!(client.output(), b":0\r\n");
+    assert_eq!(client.text("WAIT 1 0"), "");
+    client.now.mono_ns += 60_000_000_000;
+    client.front.on_time(client.now, &client.core);
+    assert_eq!(client.output(), b":0\r\n");
+    assert_eq!(client.text("WAIT 1 0"), ":2\r\n");
 }

@@ -23,7 +23,7 @@ impl Client {
 }
 
 #[test]
-fn only_the_replies_before_a_lone_exec_wait_for_it() {
+fn the_replies_to_one_read_leave_together_unless_a_command_blocks() {
     const TRANSACTION: &[u8] = b"multi\r\nincr a\r\nexec\r\n";
     let mut client = Client::single();
     client.send(TRANSACTION);
@@ -33,8 +33,24 @@ fn only_the_replies_before_a_lone_exec_wait_for_it() {
     assert_eq!(client.front.take_dirty(), [CONN]);
     assert_eq!(client.output(), b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n");
     client.send(&TRANSACTION.repeat(2));
-    assert!(client.answer_one(0) && !client.front.is_corked(CONN));
-    assert!(client.answer_one(0));
+    assert!(client.answer_one(0) && client.front.is_corked(CONN));
+    client.send(TRANSACTION);
+    assert!(
+        client.answer_one(0) && !client.front.is_corked(CONN),
+        "a later read holds nothing"
+    );
+    client.output();
+    client.answer_all();
+    client.output();
+    client.send(TRANSACTION);
+    client.now.mono_ns += 250_000_000;
+    client.front.on_time(client.now, &client.core);
+    assert!(
+        !client.front.is_corked(CONN),
+        "nor does a slow command for long"
+    );
+    client.answer_all();
+    client.output();
     client.send(b"multi\r\nexec\r\nblpop jobs 0\r\n");
     assert!(!client.front.is_corked(CONN));
 }
@@ -140,14 +156,17 @@ fn info_does_not_wait_for_the_count_of_a_large_database() {
 }
 
 #[test]
-fn a_second_info_waits_for_the_running_count() {
+fn no_further_count_begins_while_one_is_stuck() {
     let mut client = Client::single();
     assert_eq!(client.text("set a 1"), "+OK\r\n");
+    client.text("info keyspace");
     client.send(b"info keyspace\r\n");
     let requests = client.core.waiting.len();
+    client.now.mono_ns += 1_000_000_000;
+    client.front.on_time(client.now, &client.core);
     client.send(b"info keyspace\r\n");
     assert_eq!(client.core.waiting.len(), requests);
-    let replies = client.text("ping");
+    let replies = String::from_utf8(client.output()).unwrap();
     assert_eq!(replies.matches("db0:keys=1,").count(), 2, "{replies}");
 }
 
@@ -171,13 +190,13 @@ fn a_command_for_another_database_waits_for_the_earlier_ones() {
 }
 
 #[test]
-fn a_database_evicts_while_it_has_a_limit_and_a_policy() {
-    use mds_types::EvictionPolicy::{AllKeys, Volatile};
+fn a_database_with_a_limit_follows_its_policy() {
+    use mds_types::EvictionPolicy::{AllKeys, NoEviction, Volatile};
 
     let mut client = Client::new();
     client.front.open_single(CONN, String::new());
     for (setting, limit) in [
-        ("maxmemory 1m", None),
+        ("maxmemory 1m", Some((1_000_000, NoEviction))),
         ("maxmemory-policy allkeys-lfu", Some((1_000_000, AllKeys))),
         ("maxmemory-policy volatile-ttl", Some((1_000_000, Volatile))),
         ("maxmemory 3m", Some((3_000_000, Volatile))),
@@ -186,10 +205,39 @@ fn a_database_evicts_while_it_has_a_limit_and_a_policy() {
         ("maxmemory-policy allkeys-lru", Some((1_000_000, AllKeys))),
         ("maxmemory 0", None),
         ("maxmemory 2m", Some((2_000_000, AllKeys))),
-        ("maxmemory-policy noeviction", None),
+        ("maxmemory-policy noeviction", Some((2_000_000, NoEviction))),
+        ("maxmemory 0", None),
     ] {
         assert_eq!(client.text(&format!("config set {setting}")), "+OK\r\n");
-        assert_eq!(client.core.view.limit_of(0), limit, "{setting}");
+        assert_eq!(client.core.view.limit_or_cap_of(0), limit, "{setting}");
+    }
+}
+
+#[test]
+fn the_size_in_the_options_never_becomes_a_cap_and_is_not_shown_as_one() {
+    let mut client = Client::with_settings(ClientSettings {
+        maxmemory: crate::Maxmemory::new(5_000_000, "noeviction"),
+        ..ClientSettings::default()
+    });
+    client.front.open_single(CONN, String::new());
+    for (policy, shown) in [
+        ("noeviction", 0),
+        ("allkeys-lru", 5_000_000),
+        ("noeviction", 0),
+    ] {
+        let reply = client.text(&format!("config set maxmemory-policy {policy}"));
+        assert_eq!(reply, "+OK\r\n");
+        assert!(client.core.view.size_caps.is_empty());
+        assert!(
+            client
+                .text("config get maxmemory")
+                .ends_with(&format!("\n{shown}\r\n"))
+        );
+        assert!(
+            client
+                .text("info memory")
+                .contains(&format!("maxmemory:{shown}\r\n"))
+        );
     }
 }
 
@@ -197,7 +245,23 @@ fn a_database_evicts_while_it_has_a_limit_and_a_policy() {
 fn a_query_cannot_follow_a_flush_that_runs_after_its_transaction() {
     let script = r#"eval_ro "return redis.call('ft.search', 'i', '*')" 0"#;
     for query in ["ft.search i *", script] {
-        let replies = Client::single().pipeline(&format!("multi;dbsize;flushdb;{query}"));
+        let replies = Client::single().pipeline(&format!("multi;randomkey;flushdb;{query}"));
         assert!(replies.contains("cannot follow FLUSHDB"), "{replies}");
+    }
+}
+
+#[test]
+fn a_size_limit_can_be_set_together_with_other_settings() {
+    let mut client = Client::single();
+    let all = "maxmemory 1m timeout 9 notify-keyspace-events KEA lua-time-limit 7000";
+    assert_eq!(client.text(&format!("config set {all}")), "+OK\r\n");
+    for (name, value) in [
+        ("maxmemory", "1000000"),
+        ("timeout", "9"),
+        ("notify-keyspace-events", "AKE"),
+        ("lua-time-limit", "7000"),
+    ] {
+        let reply = client.text(&format!("config get {name}"));
+        assert_eq!(reply.lines().last(), Some(value), "{name}");
     }
 }

@@ -95,8 +95,9 @@ fn commands_without_a_vote_have_their_places_among_the_replies() {
 fn what_would_not_be_one_step_discards_the_transaction() {
     for (commands, why) in [
         ("incr k;select 1;incr k", "one database only"),
-        ("keys *;incr k", "a write cannot follow KEYS"),
-        ("dbsize;flushdb;get k", "cannot follow FLUSHDB"),
+        ("randomkey;incr k", "a write cannot follow RANDOMKEY"),
+        ("keys *;select 1;incr k", "a write cannot follow KEYS"),
+        ("randomkey;flushdb;get k", "cannot follow FLUSHDB"),
         ("incr k;save", "'save' not allowed"),
     ] {
         let said = heard(

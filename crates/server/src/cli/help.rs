@@ -12,7 +12,7 @@ const TASKS: [(&str, &str); 10] = [
     ("Monitor a cluster",        "status database hotkeys bigkeys slowlog clients disk profile"),
     ("Back up and move data",    "backup import export handover"),
     ("Control access",           "user cert"),
-    ("Resize a cluster",         "ring join leave reweigh quorums transition"),
+    ("Resize a cluster",         "ring plan join leave reweigh rezone quorums transition"),
     ("Recover from lost nodes",  "replace remove exclude reform"),
     ("Compare replicas",         "replicas digest epochs verify"),
     ("Experiment and benchmark", "lab course simulate bench"),

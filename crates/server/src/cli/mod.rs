@@ -195,6 +195,19 @@ Examples:
   mydatastore join node-4 node-5                     add both in one change, so data moves once
   mydatastore transition                             show the progress")]
     Join(ring::JoinArgs),
+    /// Show what a ring change would do, and apply it
+    #[command(after_help = "\
+The plan shows each node's and zone's data before and after, what is copied, whether it fits on \
+the disks, and which failures the result survives. It changes nothing, and prints the command that \
+does. A node that joins takes over the partitions of one that goes in the same change. A NODE is a \
+name, an ID, or zone:NAME for all nodes of a zone. The exit code is 2 if it would be refused.
+
+Examples:
+  mydatastore plan --join node-4 node-5 --weight node-1=50
+  mydatastore plan --leave node-2 --join node-6      replace a running node
+  mydatastore plan --remove zone:c --join zone:d     replace a lost zone
+  mydatastore plan --leave zone:b --apply 7 --wait   drain a zone, if the ring has version 7")]
+    Plan(ring::PlanArgs),
     /// Decommission nodes: move their data to other nodes and take them off the ring
     #[command(after_help = "\
 Stop the node only after the ring change has finished. The cluster then removes it from the member \
@@ -204,13 +217,14 @@ Examples:
   mydatastore leave node-2 --wait
   mydatastore leave db2 db3 --n 1 --wait             go back from three nodes to one")]
     Leave(ring::LeaveArgs),
-    /// Replace a permanently failed node with a waiting node
+    /// Replace permanently failed nodes with waiting nodes
     #[command(after_help = "\
 The new node copies the data from the other replicas. The ring change does not wait for the failed \
 node, which can never rejoin.
 
-Example:
-  mydatastore replace node-2 --with node-4 --wait")]
+Examples:
+  mydatastore replace node-2 --with node-4 --wait
+  mydatastore replace c1 c2 --with c3 --with c4      replace a lost zone in one change")]
     Replace(ring::ReplaceArgs),
     /// Remove a permanently failed node without replacing it
     #[command(after_help = "\
@@ -247,6 +261,14 @@ Examples:
 Example:
   mydatastore reweigh node-1=200 node-2=50 --wait    the default is 100; 0 stores no data")]
     Reweigh(ring::ReweighArgs),
+    /// Move the replicas to follow the nodes' zone settings
+    #[command(after_help = "\
+A node's zone counts from when it has joined the ring. To change zones, restart the nodes one at a \
+time with their new --zone, and then run this command once.
+
+Example:
+  mydatastore rezone --wait")]
+    Rezone(ring::RezoneArgs),
     /// Change the replication factor N and the quorums R and W
     #[command(after_help = "\
 Examples:
@@ -406,13 +428,14 @@ the workload's parameters, the metrics and six experiments.")]
     /// Show the key counts and sizes of the 16 databases, or set a size limit
     #[command(after_help = "\
 A database with a size limit is a cache: above the limit, it evicts the least recently used keys \
-of any type. With --policy volatile-lru it evicts only keys with a TTL. A database without a limit \
-never evicts, so use one of those for queues and sessions.
+of any type. With --policy volatile-lru it evicts only keys with a TTL. With --policy noeviction \
+it refuses writes instead. A database without a limit never evicts.
 
 Examples:
   mydatastore database
   mydatastore database 3 --bytes-max 10GB
   mydatastore database 0 --bytes-max 2GB --policy volatile-lru
+  mydatastore database 1 --bytes-max 50GB --policy noeviction
   mydatastore database 3 --unbounded")]
     Database(database::DatabaseArgs),
     /// Import an RDB file, an AOF directory, JSON Lines, or a running Redis or Valkey
@@ -493,6 +516,13 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Haproxy(args) => haproxy::haproxy(&args)?,
         Command::Serve(flags) => {
             let effective = settings::load(&flags)?;
+            let is_set = |name: &String| environment(name).is_some_and(|value| !value.is_empty());
+            if let Some(variable) = crate::start::server_password_variables().find(is_set) {
+                return Err(Failure::usage(format!(
+                    "`serve` would ignore the password in {variable}: use `mydatastore start`, \
+                     which takes the same settings, or unset the variable"
+                )));
+            }
             if environment(PASSWORD_VARIABLE).is_some() {
                 mds_cli::output::note(format!(
                     "{PASSWORD_VARIABLE} is a client variable and does not set a password on this \
@@ -523,6 +553,8 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Remove(args) => ring::remove(&args)?,
         Command::Reform(args) => return reform::reform(&args),
         Command::Reweigh(args) => ring::reweigh(&args)?,
+        Command::Rezone(args) => ring::rezone(&args)?,
+        Command::Plan(args) => ring::plan(&args)?,
         Command::Quorums(args) => ring::quorums(&args)?,
         Command::Exclude(args) => ring::exclude(&args)?,
         Command::Transition(args) => ring::transition(&args)?,

@@ -29,10 +29,16 @@ pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     parse_with(&super::help::command(), words)
 }
 
-fn parse_with(root: &Command, mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
+fn parse_with(root: &Command, words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    // Redis takes `--requirepass PW` as one word too, and an error would echo it.
+    let mut words = Vec::from_iter(
+        words
+            .into_iter()
+            .flat_map(super::process_list::split_secret_option),
+    );
     if words
         .get(1)
-        .and_then(|it| it.to_str())
+        .and_then(|word| word.to_str())
         .is_some_and(is_for_redis_server)
     {
         words.insert(1, "start".into());

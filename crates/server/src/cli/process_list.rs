@@ -3,7 +3,10 @@
 //! They stay visible from the start of the process until this has run. Files and variables have no
 //! such moment.
 
+use std::ffi::OsString;
 use std::ops::Range;
+
+use mds_cli::address::password_of_url;
 
 /// Options whose value is a secret.
 const SECRET_OPTIONS: [&[u8]; 7] = [
@@ -16,9 +19,19 @@ const SECRET_OPTIONS: [&[u8]; 7] = [
     b"--tls-client-key-file-pass",
 ];
 
+/// Makes two words of one that has an option with a secret, a space, and the value.
+pub(super) fn split_secret_option(word: OsString) -> Vec<OsString> {
+    match word.to_str().and_then(|word| word.split_once(' ')) {
+        Some((option, value)) if SECRET_OPTIONS.contains(&option.as_bytes()) => {
+            vec![option.into(), value.into()]
+        }
+        _ => vec![word],
+    }
+}
+
 /// Overwrites the secrets among the arguments of this process, or warns if it cannot.
 pub(super) fn hide_secrets() {
-    let words = std::env::args_os().map(std::ffi::OsString::into_encoded_bytes);
+    let words = std::env::args_os().map(OsString::into_encoded_bytes);
     let line = Vec::from_iter(words).join(&0);
     if masked(&line) != line
         && let Err(error) = overwrite_arguments()
@@ -52,35 +65,31 @@ fn overwrite_arguments() -> std::io::Result<()> {
 /// A command line, with zero bytes between its words, in which stars replace the secrets.
 fn masked(line: &[u8]) -> Vec<u8> {
     let mut line = line.to_vec();
-    let mut follows_option = false;
+    // For each of the next words, from the last to the first, whether it is a secret.
+    let mut following: Vec<bool> = Vec::new();
     for word in line.split_mut(|byte| *byte == 0) {
-        let secret = if follows_option {
-            Some(0..word.len())
-        } else {
-            value_of_option(word).or_else(|| password_of_url(word))
+        let secret = match following.pop() {
+            Some(is_secret) => is_secret.then_some(0..word.len()),
+            None => {
+                if SECRET_OPTIONS.contains(&&*word) {
+                    following = vec![true];
+                } else if word == b"--rename-command" {
+                    following = vec![true, false];
+                }
+                value_of_option(word).or_else(|| password_of_url(word))
+            }
         };
-        follows_option = !follows_option && SECRET_OPTIONS.contains(&&*word);
         word[secret.unwrap_or_default()].fill(b'*');
     }
     line
 }
 
-/// The value in `--option=value`, if it is a secret.
+/// The value in `--option=value`, or after a space in the same word, if it is a secret.
 fn value_of_option(word: &[u8]) -> Option<Range<usize>> {
-    let sign = word.iter().position(|byte| *byte == b'=')?;
+    let sign = word.iter().position(|byte| b"= ".contains(byte))?;
     SECRET_OPTIONS
         .contains(&&word[..sign])
         .then_some(sign + 1..word.len())
-}
-
-/// The password in `scheme://user:password@host`, or in `scheme://password@host`.
-fn password_of_url(word: &[u8]) -> Option<Range<usize>> {
-    let separator = b"://";
-    let mut windows = word.windows(separator.len());
-    let start = windows.position(|window| window == separator)? + separator.len();
-    let end = start + word[start..].iter().rposition(|byte| *byte == b'@')?;
-    let colon = word[start..end].iter().position(|byte| *byte == b':');
-    Some(colon.map_or(start, |colon| start + colon + 1)..end)
 }
 
 #[cfg(test)]
@@ -93,6 +102,10 @@ mod tests {
             (
                 "start --requirepass ab --port 1",
                 "start --requirepass ** --port 1",
+            ),
+            (
+                "--rename-command CONFIG ab x",
+                "--rename-command CONFIG ** x",
             ),
             ("start --token=a=b", "start --token=***"),
             ("--password --token x", "--password ******* x"),

@@ -199,6 +199,10 @@ config_fields! {
         "A listen address for Sentinel clients alone, whose subscribers receive no messages of \
          applications. Empty: disabled. The single-Redis port answers Sentinel clients too.",
         "The node does not start if the port is in use.";
+    replica_listen: Option<SocketAddr> = None, "ip:port",
+        "A listen address that acts as a read-only Redis replica, and that Sentinel lists. It \
+         answers from this node's copy, which can be stale. Empty: disabled.",
+        "The node does not start if the port is in use.";
     unix_socket: Option<PathBuf> = None, "path",
         "A Unix socket that serves the same databases as the single-Redis port, without TLS. \
          Empty: disabled.",

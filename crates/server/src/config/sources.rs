@@ -111,6 +111,15 @@ pub(crate) struct RedisOptions {
     /// The commands of `rename-command`, in lower case.
     pub(crate) denied_commands: std::collections::BTreeSet<String>,
     pub(crate) maxmemory: mds_resp::Maxmemory,
+    /// `min-replicas-to-write`.
+    pub(crate) replicas_min: u8,
+    pub(crate) busy_reply_threshold_ms: Option<u64>,
+    /// Whether `tls-protocols` leaves TLS 1.2 out.
+    pub(crate) requires_tls_1_3: bool,
+    /// Whether `protected-mode no` comes from Redis' file, which knows none of the other ports.
+    pub(crate) opens_only_single_port: bool,
+    /// `None` for the defaults in the data directory.
+    pub(crate) files: Option<crate::redis_files::RedisFiles>,
     /// The loopback address that `bind` lists beside the one that the HTTP port has.
     pub(crate) http_loopback: Option<std::net::IpAddr>,
 }

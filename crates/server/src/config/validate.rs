@@ -185,18 +185,20 @@ impl NodeConfig {
         if self.single_listen.is_some_and(|addr| addr.port() == 0) {
             problems.push("single_listen has port 0: choose a port".to_owned());
         }
-        if let Some(sentinel) = self.sentinel_listen {
-            let others = self.single_listen.iter().chain(&self.single_listen_extra);
-            let mut ports = others
-                .copied()
-                .chain(addresses.map(|it| it.1))
-                .map(|it| it.port())
-                .chain([0]);
-            if self.single_listen.is_none() || ports.any(|port| port == sentinel.port()) {
-                problems.push(
-                    "sentinel_listen requires single_listen, and a port of its own".to_owned(),
-                );
+        let mut taken = Vec::from_iter(addresses.map(|(_, address, _)| address));
+        taken.extend(self.single_listen.iter().chain(&self.single_listen_extra));
+        for (name, listen) in [
+            ("sentinel_listen", self.sentinel_listen),
+            ("replica_listen", self.replica_listen),
+        ] {
+            let Some(listen) = listen else { continue };
+            let is_taken = taken.iter().any(|other| other.port() == listen.port());
+            if self.single_listen.is_none() || listen.port() == 0 || is_taken {
+                problems.push(format!(
+                    "{name} requires single_listen, and a port of its own"
+                ));
             }
+            taken.push(listen);
         }
         problems.extend(not_an_address("single_advertise", &self.single_advertise));
         for name in &self.http_names {

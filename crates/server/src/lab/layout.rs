@@ -1,6 +1,7 @@
 //! Where things are: a lab's directories, files and ports, and what it tells a node.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::num::NonZeroU8;
 use std::path::{Path, PathBuf};
 
 use mds_cli::output::Failure;
@@ -44,6 +45,7 @@ pub(super) const OWN_FIELDS: &[&str] = &[
     "http_listen",
     "single_listen_extra",
     "sentinel_listen",
+    "replica_listen",
     "peer_listen",
     "resp_advertise",
     "single_advertise",
@@ -86,6 +88,9 @@ pub(super) struct Settings {
     /// Where the nodes are, if the lab has regions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) regions: Option<Regions>,
+    /// The nodes are dealt over this many zones, if the lab has zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    zones: Option<NonZeroU8>,
     /// Sync policy.
     pub(super) fsync: String,
     /// Added to all ports.
@@ -141,6 +146,7 @@ impl Settings {
                     w: quorums.write,
                     by_region: quorums.regions,
                     regions,
+                    zones: asked.zones.and_then(NonZeroU8::new),
                     fsync: asked.fsync.clone().unwrap_or_else(|| "always".to_owned()),
                     port_offset: asked.port_offset.unwrap_or(0),
                     epoch_interval_ms: asked.epoch_interval_ms.unwrap_or(EPOCH_INTERVAL_MS),
@@ -209,6 +215,12 @@ impl Settings {
         let nodes = asked.nodes.map(|nodes| nodes.to_string());
         differs("nodes", nodes, self.nodes.to_string())?;
         differs("engine", asked.engine.clone(), self.engine.clone())?;
+        let zones = asked.zones.map(|zones| zones.to_string());
+        differs(
+            "zones",
+            zones,
+            self.zones.map_or(1, NonZeroU8::get).to_string(),
+        )?;
         let made = self.regions.as_ref().map_or(&[][..], |it| &it.nodes);
         // Nodes that were added later come last.
         if (asked.regions.as_ref()).is_some_and(|it| !made.starts_with(&it.0)) {
@@ -301,7 +313,13 @@ impl Settings {
             Some(_) => self.addrs(node).proxy().to_string(),
             None => self.addrs(node).peer.to_string(),
         };
+        let defaults = NodeConfig::default();
+        let letter = |zones: NonZeroU8| b'a' + ((node - 1) % u32::from(zones.get())) as u8;
+        let zone = self
+            .zones
+            .map(|zones| char::from(letter(zones)).to_string());
         Ok(NodeConfig {
+            zone: zone.unwrap_or_else(|| defaults.zone.clone()),
             region: region.cloned().unwrap_or_default(),
             peer_advertise: region.map_or(String::new(), |_| reached_at(node)),
             name: format!("node-{node}"),
@@ -320,7 +338,7 @@ impl Settings {
             ring_mode: self.ring_mode()?,
             remove_after_ms: self.remove_after_ms,
             seeds: others.map(reached_at).collect(),
-            ..NodeConfig::default()
+            ..defaults
         })
     }
 }
@@ -549,6 +567,21 @@ mod tests {
             })
             .contains("--fsync")
         );
+    }
+
+    #[test]
+    fn the_nodes_are_dealt_over_the_zones_for_the_life_of_the_lab() {
+        let asked = |zones| SettingArgs {
+            nodes: Some(4),
+            zones: Some(zones),
+            ..SettingArgs::default()
+        };
+        let made = Settings::new(&asked(3), None).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let dir = LabDir::create(dir.path()).unwrap();
+        let zones = [1, 2, 3, 4].map(|node| made.node_config(&dir, node).unwrap().zone);
+        assert_eq!(zones, ["a", "b", "c", "a"]);
+        assert!(Settings::new(&asked(2), Some(&made)).is_err());
     }
 
     #[test]

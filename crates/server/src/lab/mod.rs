@@ -92,6 +92,9 @@ pub(crate) struct SettingArgs {
         value_parser = NodeRegions::parse
     )]
     regions: Option<NodeRegions>,
+    /// Deal the nodes over this many zones, named a, b, c and so on [default: one zone]
+    #[arg(long, value_name = "ZONES", value_parser = clap::value_parser!(u8).range(1..=26))]
+    zones: Option<u8>,
     /// Round trip between regions, for all or by pair, such as 70ms,us:asia=220ms; can be changed
     /// at each start [default: 70ms]
     #[arg(long, value_name = "TIMES", value_parser = RoundTrips::parse)]

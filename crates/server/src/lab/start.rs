@@ -69,6 +69,10 @@ pub(super) fn spawn(dir: &LabDir, settings: &Settings, node: u32) -> Result<(), 
     command
         .args(node_arguments(dir, node))
         .env_remove(ENV_CONFIG_FILE);
+    // A lab is on loopback, and a shell may have these for other programs.
+    for variable in crate::start::server_password_variables() {
+        command.env_remove(variable);
+    }
     for field in FIELDS
         .iter()
         .filter(|field| OWN_FIELDS.contains(&field.name))

@@ -76,6 +76,7 @@ fn add_ipv6(config: &mut NodeConfig) -> bool {
     let mut singles = Vec::from_iter(config.single_listen);
     singles.extend(&config.single_listen_extra);
     singles.extend(config.sentinel_listen);
+    singles.extend(config.replica_listen);
     for &address in singles.iter().filter(|address| is_wildcard(address)) {
         let has_ipv6 = |other: &SocketAddr| other.is_ipv6() && other.port() == address.port();
         if !singles.iter().any(has_ipv6) {

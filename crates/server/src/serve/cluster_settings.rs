@@ -5,16 +5,17 @@
 //!
 //! 1. A `CONFIG SET` does not wait for Raft. Every node that has heard of it sees to its storage.
 //! 2. A node's option sets the cluster's value if the cluster has none, if the option has changed
-//!    since the node's last start, or if the node is the only member. So an outdated file on a new
-//!    or restarted member changes nothing.
+//!    since the node's last start and no other node has made that edit, or if the node is the only
+//!    member. So an outdated file on a new or restarted member changes nothing.
 //! 3. An option that is left out changes nothing.
 
 use std::time::Duration;
 
-use mds_cluster::state::{EventSetting, Settings};
+use mds_cluster::state::{Declaration, EventSetting, Settings, levels};
 use mds_cluster::{AdminRequest, ClusterView, MemberState, RingRequest};
 use mds_runtime::NodeHandle;
 use mds_types::RequestId;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::{Effective, Origin};
 
@@ -30,14 +31,38 @@ pub(crate) fn option(effective: &Effective) -> Option<EventSetting> {
     })
 }
 
+/// Stands for an edit to these events.
+fn edit_to(bits: u16) -> Declaration {
+    Declaration {
+        option: xxh3_64(b"notify-keyspace-events"),
+        value: bits.into(),
+    }
+}
+
+/// Stands for the start at which this node's option has last changed.
+fn own_change(view: &ClusterView) -> Declaration {
+    Declaration {
+        option: xxh3_64(b"notify-keyspace-events of node"),
+        value: view.me.0,
+    }
+}
+
+/// Whether this node's option was added or changed, to a value that no other node has set since.
+fn is_edited(option: EventSetting, view: &ClusterView) -> bool {
+    let has_restarted = view.members.get(&view.me).is_some_and(|own| own.boot > 1);
+    let before = view.settings.configured_events.get(&view.me);
+    let revision = |declaration| view.declarations.revision_of(declaration);
+    before.map_or(has_restarted, |bits| *bits != option.bits)
+        && revision(edit_to(option.bits)) <= revision(own_change(view))
+}
+
 /// What an option has yet to change in the cluster.
 pub(crate) fn change_by(option: EventSetting, view: &ClusterView) -> Option<Settings> {
     let stored = view.settings.events;
     let before = view.settings.configured_events.get(&view.me);
-    let is_edited = before.is_some_and(|bits| *bits != option.bits);
     let events = if stored.bits == option.bits {
         stored
-    } else if is_edited || view.members.len() == 1 {
+    } else if is_edited(option, view) || view.members.len() == 1 {
         let since_us = option.since_us.max(stored.since_us.saturating_add(1));
         EventSetting { since_us, ..option }
     } else if stored.since_us == 0 {
@@ -63,8 +88,16 @@ pub(super) async fn store(mut option: Option<EventSetting>, mut handle: NodeHand
         let is_admitted = matches!(view.standing, MemberState::Waiting | MemberState::Active);
         if is_admitted {
             if let Some(change) = option.and_then(|option| change_by(option, &view)) {
-                if merge(&handle, change).await {
-                    option = None;
+                if merge(&handle, change).await
+                    && let Some(stored) = option.take()
+                    && view.level >= levels::SAFE_DEFAULTS
+                {
+                    let edit = is_edited(stored, &view).then(|| edit_to(stored.bits));
+                    let request = RequestId(0);
+                    let ask = RingRequest::Declare(Vec::from_iter(
+                        edit.into_iter().chain([own_change(&view)]),
+                    ));
+                    handle.admin(AdminRequest::Ring { request, ask }).await;
                 }
             } else {
                 option = None;
@@ -119,5 +152,28 @@ mod tests {
             let change = change_by(set(100, option), &view);
             assert_eq!(change.map(|it| it.events), result, "{stored:?} {before:?}");
         }
+    }
+
+    #[test]
+    fn an_edit_that_another_node_has_applied_undoes_no_later_one() {
+        let set = |since_us, bits| EventSetting { since_us, bits };
+        let mut view = three_members();
+        view.settings.events = set(7, 3);
+        view.settings.configured_events.insert(view.me, 3);
+        let own = own_change(&view);
+        for (history, result) in [
+            ([own, edit_to(2), edit_to(3)], set(7, 3)),
+            ([edit_to(2), edit_to(3), own], set(100, 2)),
+        ] {
+            std::sync::Arc::make_mut(&mut view.declarations).add(&history);
+            assert_eq!(change_by(set(100, 2), &view).unwrap().events, result);
+        }
+        view.settings.configured_events.clear();
+        view.members.get_mut(&view.me).unwrap().boot = 2;
+        assert_eq!(
+            change_by(set(100, 4), &view).unwrap().events,
+            set(100, 4),
+            "added"
+        );
     }
 }

@@ -35,9 +35,10 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use mds_disk::datadir;
-use mds_http::profile;
+use mds_http::{LocalRoutes, profile};
 use mds_node::front::Frontend;
-use mds_runtime::{NodeError, NodeHandle, Runtime};
+use mds_resp::RdbFile;
+use mds_runtime::{NodeError, NodeHandle, Runtime, SaveCall};
 use mds_storage::open_files::{self, ClientShares};
 use mds_tls::Tls;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -46,7 +47,7 @@ use tokio::sync::{Notify, watch};
 pub(crate) use self::secrecy::{protection, read_tokens};
 pub(crate) use self::simulator::simulator;
 pub(crate) use self::slot::SLOT;
-pub(crate) use self::startup::{ClientGate, Exit, Startup};
+pub(crate) use self::startup::{ClientGate, Exit, Held, Startup};
 pub(crate) use self::unused::is_unused;
 
 use self::rejoin::Rejoin;
@@ -56,6 +57,8 @@ use crate::database::RunningNode;
 use crate::http::App;
 use crate::http::server::Listeners;
 use crate::network::wildcards;
+use crate::redis_files::RedisFiles;
+use crate::redis_files::save::Saver;
 use crate::resp::{ClientSettings, RespFront, SentinelSettings};
 use crate::{http, memory};
 
@@ -178,7 +181,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         .map_err(|error| ServeError::new("cannot create the async runtime", error))?;
     let _entered = runtime.enter();
     // Before anything is opened: a signal from now on means an orderly end.
-    let signals =
+    let mut signals =
         Signals::new().map_err(|error| ServeError::new("cannot install signal handlers", error))?;
     let clients = share_open_files(config);
     let tls = secrecy::open(&effective)?;
@@ -191,18 +194,29 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             Err(error) => tracing::warn!("{error}"),
         }
     }
-    let is_held = startup
+    let held = startup
         .as_ref()
-        .is_some_and(|startup| startup.holds_clients);
-    let (is_open, mut may_open) = watch::channel(!is_held);
+        .map_or(Held::Nothing, |startup| startup.held);
+    let is_held = held == Held::AllPorts;
+    let (is_open, may_open) = watch::channel(held == Held::Nothing);
+    let mut http_may_open = if is_held {
+        may_open.clone()
+    } else {
+        watch::channel(true).1
+    };
     let (reason, why_closed) = watch::channel(String::new());
+    let files = effective.redis.files.clone();
+    let files = files.unwrap_or_else(|| RedisFiles::in_dir(config.data_dir.clone()));
+    let saver = Saver::new(files, config.data_dir.clone());
+    let (saves, save_calls) = tokio::sync::mpsc::channel(1);
     let node = start(
         &effective,
         roams,
         clients,
         tls.clone(),
-        may_open.clone(),
+        may_open,
         startup.as_ref(),
+        (saver.shown.clone(), Some(saves.clone())),
     )?;
     if config.profiling {
         profile::keep_samples_in(&config.data_dir);
@@ -224,7 +238,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let yields = startup.as_ref().is_some_and(|it| it.yields_to_init);
     let database = RunningNode::new(handle.clone(), tls.keyring.clone());
     let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
-    let openness = secrecy::warn_of_openness(config.clone(), handle.clone());
+    let openness = secrecy::warn_of_openness(effective.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
     let events = cluster_settings::option(&effective);
     runtime.spawn(cluster_settings::store(events, handle.clone()));
@@ -245,6 +259,8 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         handle.clone(),
         &data_dir,
     ));
+    runtime.spawn(saver.clone().run(app.clone(), handle.clone(), save_calls));
+    let routes = LocalRoutes::new(app.clone());
     let backup = backup
         .map(|backup| backup.start(app.clone(), handle.view().me))
         .transpose();
@@ -264,11 +280,11 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         let mut serving = pin!(async {
             let mut until = pin!(until);
             tokio::select! {
-                Ok(_) = may_open.wait_for(|may| *may) => {}
+                Ok(_) = http_may_open.wait_for(|may| *may) => {}
                 () = &mut until => return,
                 () = startup::refuse_http(early, why_closed, tls.clone()) => return,
             }
-            drop(may_open);
+            drop(http_may_open);
             if !is_held {
                 supervisor::ready();
             }
@@ -276,12 +292,21 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         });
         let startup = async {
             match startup {
-                Some(it) => (it.task)(handle.clone(), ClientGate { is_open, reason }).await,
+                Some(startup) => {
+                    (startup.task)(handle.clone(), routes, ClientGate { is_open, reason }).await
+                }
                 None => std::future::pending().await,
             }
         };
+        let watched = wait_for_end(
+            &mut signals,
+            &node,
+            &handle,
+            (leaving, notice),
+            (rejoin, repair),
+        );
         let end = tokio::select! {
-            end = wait_for_end(signals, &node, &handle, (leaving, notice), (rejoin, repair)) => end,
+            end = watched => end,
             () = init.notified() => End::ForInit,
             ended = startup => ended.map_or_else(End::Failure, |()| End::Restart),
             () = &mut serving => return Err(ServeError("the HTTP server failed".to_owned())),
@@ -299,6 +324,13 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         if let Some(stop) = stop_backup {
             stop.await;
         }
+        if matches!(end, End::Signal(_)) {
+            tokio::select! {
+                () = saver.save_at_stop(&saves, &handle) => {}
+                name = signals.next() => tracing::warn!(signal = name, "stopping immediately"),
+            }
+        }
+
         // From here on the node refuses what is new, so that HTTP has an answer for everything that
         // is left, and carries it out.
         let stopping = Stopping::begin(node);
@@ -340,6 +372,8 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
                 })?;
             }
             stopped?;
+            saver.note_stop(&handle);
+
             tracing::info!("stopped");
         }
     }
@@ -355,11 +389,14 @@ fn start(
     tls: Tls,
     may_open: watch::Receiver<bool>,
     startup: Option<&Startup>,
+    (rdb_file, saves): (RdbFile, Option<tokio::sync::mpsc::Sender<SaveCall>>),
 ) -> Result<Runtime, ServeError> {
     let Effective { config, redis, .. } = effective;
     let mut settings = mds_runtime::NodeConfig {
         denied_commands: redis.denied_commands.clone(),
+        saves,
         roams,
+        protection: protection(effective),
         clients_max: clients.resp as usize,
         tls,
         may_open,
@@ -371,19 +408,28 @@ fn start(
         settings.control.wanted_quorums = startup.wanted_quorums.clone();
     }
     let seed = u64::from_le_bytes(entropy()?);
-    let of_clients = ClientSettings {
+    let mut of_clients = ClientSettings {
         clients_max: settings.clients_max,
         maxmemory: redis.maxmemory,
+        replicas_min: redis.replicas_min,
+        // JavaScript has exact integers up to 2^53.
+        client_id_base: u64::from_le_bytes(entropy()?) >> 16,
         ..settings::of_clients(config)
     };
+    if let Some(ms) = redis.busy_reply_threshold_ms {
+        of_clients.busy_reply_threshold_ms = ms;
+    }
     let memory = settings.core.memory.clone();
     let sentinel = SentinelSettings {
         address: config.single_addr().unwrap_or_default(),
         names: config.sentinel_names.clone(),
         listen: config.sentinel_listen,
+        replica_listen: config.replica_listen,
     };
     let front = move || {
-        let front = RespFront::with_settings(seed, of_clients).with_gauge(usage::now);
+        let front = RespFront::with_settings(seed, of_clients)
+            .with_gauge(usage::now)
+            .with_rdb_file(rdb_file);
         Box::new(front.with_memory(memory).with_sentinel(sentinel)) as Box<dyn Frontend>
     };
     let front = Box::new(front);
@@ -451,7 +497,7 @@ enum End {
 
 /// Waits for a signal or a failure.
 async fn wait_for_end(
-    mut signals: Signals,
+    signals: &mut Signals,
     node: &Runtime,
     handle: &NodeHandle,
     (leaving, notice): (Option<Leaving>, Duration),
@@ -486,7 +532,7 @@ async fn wait_for_end(
     match &end {
         End::Signal(name) => {
             let has_left = match leaving {
-                Some(leaving) => leaving.leave(name, &mut signals, handle).await,
+                Some(leaving) => leaving.leave(name, signals, handle).await,
                 None => false,
             };
             tracing::info!(signal = name, "stopping");

@@ -28,12 +28,13 @@ fn path(text: &str) -> Option<PathBuf> {
 /// Why the certificate files cannot be used, if a restart would not change that. A file that cannot
 /// be read may still be on its way.
 pub(super) fn misconfiguration(config: &NodeConfig) -> Option<ServeError> {
-    let error = keyring(config).err();
+    let requires_tls_1_3 = false;
+    let error = keyring(config, requires_tls_1_3).err();
     let error = error.filter(|error| !matches!(error, TlsError::File { .. }))?;
     Some(ServeError::new("cannot set up TLS", error))
 }
 
-fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
+fn keyring(config: &NodeConfig, requires_tls_1_3: bool) -> Result<Option<Keyring>, TlsError> {
     let files = path(&config.tls_cert_file).zip(path(&config.tls_key_file));
     let keyring = files.map(|(certificate, key)| {
         let authority = path(&config.tls_ca_file);
@@ -41,6 +42,7 @@ fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
             certificate,
             key,
             authority,
+            requires_tls_1_3,
         };
         match config.tls_nodes != TlsMode::Off && config.token_file.is_empty() {
             false => Keyring::open(files),
@@ -53,7 +55,8 @@ fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
 /// How the node speaks, as it is configured.
 pub(super) fn open(effective: &Effective) -> Result<Tls, ServeError> {
     let Effective { config, redis, .. } = effective;
-    let keyring = keyring(config).map_err(|error| ServeError::new("cannot set up TLS", error))?;
+    let keyring = keyring(config, redis.requires_tls_1_3)
+        .map_err(|error| ServeError::new("cannot set up TLS", error))?;
     let salt = super::entropy()?;
     let (mut by_token, mut seal) = (None, None);
     if !config.token_file.is_empty() {
@@ -101,8 +104,9 @@ fn mode(mode: TlsMode) -> Mode {
 }
 
 /// Whether other machines need a password, as it is configured.
-pub(crate) fn protection(config: &NodeConfig) -> Protection {
-    match config.protected_mode {
+pub(crate) fn protection(effective: &Effective) -> Protection {
+    match effective.config.protected_mode {
+        ProtectedMode::Off if effective.redis.opens_only_single_port => Protection::OffAtSinglePort,
         ProtectedMode::Auto => Protection::Auto,
         ProtectedMode::On => Protection::On,
         ProtectedMode::Off => Protection::Off,
@@ -150,16 +154,20 @@ pub(super) async fn follow(tls: Tls) {
 }
 
 /// Says loudly who may do everything, as soon as it is so.
-pub(super) async fn warn_of_openness(config: NodeConfig, mut handle: NodeHandle) {
+pub(super) async fn warn_of_openness(effective: Effective, mut handle: NodeHandle) {
     let mut was_open = false;
     loop {
-        if openness(&config, &handle.view()).is_some() && !was_open {
+        if openness(&effective.config, protection(&effective), &handle.view()).is_some()
+            && !was_open
+        {
             let closed = async {
-                while openness(&config, &handle.view()).is_some() && handle.view_changed().await {}
+                while openness(&effective.config, protection(&effective), &handle.view()).is_some()
+                    && handle.view_changed().await
+                {}
             };
             let _ = tokio::time::timeout(SETUP_TIME, closed).await;
         }
-        let why = openness(&config, &handle.view());
+        let why = openness(&effective.config, protection(&effective), &handle.view());
         if let Some(why) = why.as_ref().filter(|_| !was_open) {
             tracing::warn!("{why}");
         }
@@ -171,13 +179,13 @@ pub(super) async fn warn_of_openness(config: NodeConfig, mut handle: NodeHandle)
 }
 
 /// Who may do everything, if that is more than this machine.
-fn openness(config: &NodeConfig, view: &ClusterView) -> Option<String> {
+fn openness(config: &NodeConfig, protection: Protection, view: &ClusterView) -> Option<String> {
     if view.cluster.is_none() {
         return None;
     }
     let for_clients = [
-        Some(config.resp_listen),
         config.single_listen,
+        Some(config.resp_listen),
         Some(config.http_listen),
     ];
     let mut for_clients = for_clients.into_iter().flatten();
@@ -185,7 +193,7 @@ fn openness(config: &NodeConfig, view: &ClusterView) -> Option<String> {
     let stranger = [192, 0, 2, 1].into();
     if let Some(addr) = outside
         && users_of(view).is_open()
-        && !protection(config).refuses(view, stranger)
+        && !protection.at_single_port().refuses(view, stranger)
     {
         return Some(format!(
             "any client that can reach {addr} can read, change and delete all data, because the \
@@ -217,9 +225,21 @@ mod tests {
             http_listen: "0.0.0.0:8101".parse().unwrap(),
             ..NodeConfig::default()
         };
-        assert_eq!(openness(&config, &view), None, "there is nothing yet");
+        assert_eq!(
+            openness(&config, Protection::Auto, &view),
+            None,
+            "there is nothing yet"
+        );
         view.cluster = ClusterId(1);
-        let said = |config: &NodeConfig| openness(config, &view).unwrap_or_default();
+        let said = |config: &NodeConfig| {
+            let is_on = config.protected_mode == ProtectedMode::On;
+            let protection = if is_on {
+                Protection::On
+            } else {
+                Protection::Auto
+            };
+            openness(config, protection, &view).unwrap_or_default()
+        };
         assert!(said(&config).contains("any client that can reach 0.0.0.0:8101 can read"));
         config.protected_mode = ProtectedMode::On;
         assert_eq!(said(&config), "", "nobody else is served");

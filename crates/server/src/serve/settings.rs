@@ -119,9 +119,11 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
         single_listen_extra: [
             &config.single_listen_extra,
             config.sentinel_listen.as_slice(),
+            config.replica_listen.as_slice(),
         ]
         .concat(),
         denied_commands: Default::default(),
+        saves: None,
         may_open: tokio::sync::watch::channel(true).1,
         clients_max: config.resp_connections_max as usize,
         io_threads: (config.io_threads)
@@ -130,7 +132,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
         moved_from: config.moved_from.clone(),
         // What is in files is read when the node starts.
         tls: Tls::default(),
-        protection: super::protection(config),
+        protection: Default::default(),
     }
 }
 
@@ -142,7 +144,6 @@ pub(super) fn of_clients(config: &NodeConfig) -> ClientSettings {
         idle_max: (idle_ms > 0).then(|| Duration::from_millis(idle_ms)),
         untaken_bytes_max: size(config.resp_untaken_bytes_max),
         is_durable: config.fsync == FsyncPolicy::Always && config.engine != EngineKind::Memory,
-        has_old_dump: config.data_dir.join("dump.rdb").exists(),
         single_port: config.single_listen.map_or(0, |addr| addr.port()),
         process_id: std::process::id(),
         ..ClientSettings::default()

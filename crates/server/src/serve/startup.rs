@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use mds_cluster::Quorums;
 use mds_cluster::membership::Introduction;
+use mds_http::LocalRoutes;
 use mds_runtime::NodeHandle;
 use mds_tls::Tls;
 use tokio::sync::watch;
@@ -23,15 +24,23 @@ pub(crate) struct Startup {
     /// Whether the node has never had peers. Its directory may then start at another address after
     /// a crash, because no other node could confuse it with a copy.
     pub(crate) is_alone: bool,
-    /// Whether the Redis and HTTP ports stay closed until [`ClientGate::open`].
-    pub(crate) holds_clients: bool,
+    pub(crate) held: Held,
     /// Whether `init` ends the run with [`Exit::ForInit`] if the cluster is unused.
     pub(crate) yields_to_init: bool,
     /// What the node tells other nodes about its options.
     pub(crate) introduction: Introduction,
     /// See [`mds_cluster::ControlConfig::wanted_quorums`].
     pub(crate) wanted_quorums: Option<Quorums>,
-    pub(crate) task: Box<dyn FnOnce(NodeHandle, ClientGate) -> Task>,
+    pub(crate) task: Box<dyn FnOnce(NodeHandle, LocalRoutes, ClientGate) -> Task>,
+}
+
+/// The ports that stay closed until [`ClientGate::open`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Held {
+    Nothing,
+    /// `init` needs the HTTP port.
+    RedisPorts,
+    AllPorts,
 }
 
 /// Why a node has stopped running.
@@ -56,11 +65,26 @@ impl ClientGate {
     /// Tells the log, HTTP clients and the service manager why the node admits no clients. The
     /// service counts as started, since the wait may be for hosts that are started after it.
     pub(crate) fn explain(&self, reason: &str) {
-        if self.reason.send_replace(reason.to_owned()) != reason {
+        if self.set_reason(reason) {
             tracing::warn!("{reason}");
+        }
+    }
+
+    /// As [`ClientGate::explain`], for work that ends by itself.
+    pub(crate) fn explain_work(&self, work: &str) {
+        if self.set_reason(work) {
+            tracing::info!("{work}");
+        }
+    }
+
+    /// Whether the reason is a new one.
+    fn set_reason(&self, reason: &str) -> bool {
+        let is_new = self.reason.send_replace(reason.to_owned()) != reason;
+        if is_new {
             super::supervisor::ready();
             super::supervisor::status(reason);
         }
+        is_new
     }
 
     /// Returns when all ports accept clients, and tells the service manager then.

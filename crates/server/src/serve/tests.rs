@@ -23,6 +23,7 @@ pub(crate) fn three_members() -> ClusterView {
         region: String::new(),
         zone: "default".to_owned(),
         weight: 100,
+        placed_as: None,
     });
     view.topology = Arc::new(Topology {
         version: TopologyVersion(1),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mds_cli::wait;
+use mds_resp::RdbFile;
 use mds_storage::open_files::ClientShares;
 use tokio::sync::watch;
 
@@ -28,6 +29,7 @@ pub(crate) fn is_unused(mut effective: Effective) -> Result<bool, ServeError> {
         secrecy::open(&effective)?,
         may_open,
         None,
+        (RdbFile::default(), None),
     )?;
     let handle = node.handle();
     let has_failed = || node.has_failed() || handle.stopped().is_some();

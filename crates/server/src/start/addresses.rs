@@ -132,8 +132,46 @@ impl Listeners {
         Ok(())
     }
 
-    /// Sets the address that Sentinel clients are given. The other addresses must be final.
+    /// For a node that runs like `serve`: `bind`, or `port 0` in a file, confines the Cluster and
+    /// HTTP ports where only the image's defaults have opened them.
+    pub(super) fn narrow_defaults(
+        &self,
+        effective: &mut Effective,
+        interfaces: &[IpAddr],
+    ) -> Result<(), String> {
+        let bound = self.ips(interfaces)?.map(|(ips, by)| (ips[0], by));
+        let Some((ip, by)) = bound.or(self.closed_by().map(|by| (LOOPBACK, by))) else {
+            return Ok(());
+        };
+        if effective.origin("http_listen") == Origin::DefaultVariable {
+            // The image's health check asks on loopback.
+            effective.redis.http_loopback =
+                (ip != LOOPBACK && !ip.is_unspecified()).then_some(LOOPBACK);
+        }
+        for (name, port) in [
+            ("resp_listen", effective.config.resp_listen.port()),
+            ("http_listen", effective.config.http_listen.port()),
+        ] {
+            if effective.origin(name) == Origin::DefaultVariable {
+                offer(effective, name, &SocketAddr::new(ip, port).to_string(), by)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A Redis with `port 0` in its file has no TCP port, so the image's defaults open none.
+    fn closed_by(&self) -> Option<Origin> {
+        let (ports, by) = self.ports.as_ref()?;
+        (ports.is_empty() && *by == Origin::File).then_some(*by)
+    }
+
+    /// Sets the addresses that Sentinel clients are given. The other addresses must be final.
     pub(super) fn announce(&self, effective: &mut Effective) -> Result<(), String> {
+        self.announce_single(effective)?;
+        offer_replica_port(effective)
+    }
+
+    fn announce_single(&self, effective: &mut Effective) -> Result<(), String> {
         let (config, (host, port)) = (&effective.config, &self.announced);
         let port = port.filter(|port| *port != 0);
         let Some(single) = config
@@ -169,14 +207,7 @@ impl Listeners {
             _ => Ipv4Addr::UNSPECIFIED.into(),
         };
         let client_ip = bound.unwrap_or(LOOPBACK);
-        // A Redis with `port 0` in its file has no TCP port, so the image's defaults open none.
-        let is_closed = |(ports, by): &(Vec<u16>, Origin)| ports.is_empty() && *by == Origin::File;
-        let closed_by = self
-            .ports
-            .as_ref()
-            .filter(|ports| is_closed(ports))
-            .map(|(_, by)| *by);
-        let by = given.map(|(_, by)| by).or(closed_by);
+        let by = given.map(|(_, by)| by).or(self.closed_by());
         // The image's health check reads no redis.conf, and asks on loopback.
         let is_checked_on_loopback = effective.origin("http_listen") == Origin::DefaultVariable;
         let redis_port = config.single_listen.map_or(REDIS_PORT, |it| it.port());
@@ -212,6 +243,31 @@ impl Listeners {
         let mut bound_ips = bound_ips.chain(is_checked_on_loopback.then_some(LOOPBACK));
         effective.redis.http_loopback = bound_ips.find(|ip| is_apart && ip.is_loopback());
         Ok(())
+    }
+}
+
+/// The replica port lies so far above the single-Redis port: 10101 beside 6379.
+const REPLICA_PORT_OFFSET: u16 = 3_722;
+
+/// A node with a Sentinel port has a replica port too, unless clients reach it through other ports
+/// than those on which it listens.
+fn offer_replica_port(effective: &mut Effective) -> Result<(), String> {
+    let config = &effective.config;
+    let Some(single) = config
+        .single_listen
+        .filter(|_| config.sentinel_listen.is_some())
+    else {
+        return Ok(());
+    };
+    let advertised = config.single_addr().unwrap_or_default();
+    let is_direct = advertised.ends_with(&format!(":{}", single.port()));
+    let port = single.port().checked_add(REPLICA_PORT_OFFSET);
+    match port.filter(|_| is_direct && effective.origin("replica_listen") == Origin::Default) {
+        Some(port) => {
+            let address = SocketAddr::new(single.ip(), port).to_string();
+            offer(effective, "replica_listen", &address, Origin::Default)
+        }
+        None => Ok(()),
     }
 }
 
@@ -309,6 +365,33 @@ mod tests {
         }
         let high = placed("port 65000", &[], &network()).unwrap_err();
         assert!(high.contains("set resp_listen"), "{high}");
+    }
+
+    #[test]
+    fn a_sentinel_port_brings_a_replica_port_unless_the_ports_are_mapped() {
+        let replica_port = |redis_conf: &str, sentinel_listen: &str| {
+            let env = |name: &str| {
+                (name == "MYDATASTORE_SENTINEL_LISTEN").then(|| sentinel_listen.to_owned())
+            };
+            let mut effective = Effective::unchecked(&ConfigFlags::default(), &env).unwrap();
+            let listeners = translate(&parse(redis_conf, "").unwrap(), &mut effective)
+                .unwrap()
+                .listeners;
+            listeners
+                .place_single(&mut effective, &network().interfaces)
+                .unwrap();
+            listeners.place_others(&mut effective, &network()).unwrap();
+            listeners.announce(&mut effective).unwrap();
+            effective.config.replica_listen.text()
+        };
+        let sentinel = "0.0.0.0:26379";
+        assert_eq!(replica_port("", ""), "");
+        assert_eq!(replica_port("", sentinel), "127.0.0.1:10101");
+        assert_eq!(
+            replica_port("bind 10.0.0.1\nport 6380", sentinel),
+            "10.0.0.1:10102"
+        );
+        assert_eq!(replica_port("replica-announce-port 30379", sentinel), "");
     }
 
     #[test]

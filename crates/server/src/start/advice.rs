@@ -25,14 +25,23 @@ pub(super) fn about_wait(wait: &Wait, dir: &Path) -> Option<String> {
         ),
         Wait::ForPassword => "waiting until another host of --join has set the password".to_owned(),
         Wait::Objection(host, objection) => {
-            let why = match objection {
-                Objection::Forbidden => "was started with --new-cluster never",
-                Objection::HasBackup => "has a --backup location with another cluster's data",
+            let lost_data = format!(
+                "Check that {dir} is the right directory, and is mounted, and restart. If the data \
+                 is lost, restart all hosts with --new-cluster always, and restore a backup"
+            );
+            let (why, advice) = match objection {
+                Objection::Forbidden => ("was started with --new-cluster never", &*lost_data),
+                Objection::HasBackup => (
+                    "has a --backup location with another cluster's data",
+                    &*lost_data,
+                ),
+                Objection::HasRedisFiles => {
+                    ("has an RDB file or an AOF", "Its log says how to load that")
+                }
             };
             format!(
                 "all hosts of --join are empty, and form no new cluster, because {host} {why}. \
-                 Check that {dir} is the right directory, and is mounted, and restart. If the data \
-                 is lost, restart all hosts with --new-cluster always, and restore a backup"
+                 {advice}"
             )
         }
         Wait::DifferingOptions(differences) => format!(

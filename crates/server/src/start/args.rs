@@ -7,6 +7,7 @@ use clap::{Args, Command};
 use mds_cli::client::{PASSWORD_VARIABLE, first_line};
 use mds_cli::output::Failure;
 
+use super::first_load::Choice;
 use super::new_cluster::NewCluster;
 use super::redis_conf::Directive;
 use super::translation::is_directive;
@@ -15,13 +16,28 @@ use crate::config::{ConfigFlags, Origin, unquoted};
 /// The variable that stands for `--token`.
 pub(crate) const TOKEN_VARIABLE: &str = "MYDATASTORE_TOKEN";
 
-/// Variables with the password; with `_FILE` appended, they name a file that has it. The first is
-/// meant for `start` alone. The others may be meant for clients.
-const PASSWORD_VARIABLES: [&str; 3] = [
+/// Variables with the password; with `_FILE` appended, they name a file that has it.
+const PASSWORD_VARIABLES: [&str; 4] = [
     "MYDATASTORE_REQUIREPASS",
     PASSWORD_VARIABLE,
     "REDIS_PASSWORD",
+    "VALKEY_PASSWORD",
 ];
+
+/// Variables in which images of Redis and Valkey take options. A node does not use them.
+const OPTION_VARIABLES: [&str; 3] = ["REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"];
+
+/// Those of them that are not also the variables of this program's clients.
+pub(crate) fn server_password_variables() -> impl Iterator<Item = String> {
+    let names = PASSWORD_VARIABLES
+        .into_iter()
+        .filter(|name| *name != PASSWORD_VARIABLE);
+    names.flat_map(|name| [name.to_owned(), format!("{name}_FILE")])
+}
+
+/// The sources of a password besides the variables.
+pub(super) const IN_OPTION: &str = "the option";
+pub(super) const IN_FILE: &str = "requirepass";
 
 /// The hidden option that carries any other directive, with NUL between its words.
 const DIRECTIVE_OPTION: &str = "redis-directive";
@@ -33,7 +49,7 @@ const EXAMPLES: &str = "\
 Examples:
   mydatastore start                                  serve redis://127.0.0.1:6379 from ./data
   mydatastore start --bind 0.0.0.0 --password-file pw
-  mydatastore start /etc/redis/redis.conf --port 6380
+  mydatastore start /etc/redis/redis.conf            replace a stopped Redis, with its data
   mydatastore start --backup s3://bucket/mds         back up each second
   mydatastore start --join db1 --token-file token    on two more machines: three copies
   mydatastore start --join db1,db2,db3 --token-file token --bind 0.0.0.0 --password-file pw
@@ -71,6 +87,11 @@ pub(crate) struct StartArgs {
     /// [default: data]
     #[arg(long, help_heading = REDIS, conflicts_with = "data_dir")]
     dir: Option<String>,
+    /// What a node without data does with Redis' RDB file or AOF: `auto` loads it, and refuses to
+    /// start if it may be outdated; `load` loads it even then; `ignore` starts empty
+    #[arg(long, env = "MYDATASTORE_REDIS_FILES", value_name = "HOW", help_heading = REDIS)]
+    #[arg(value_enum, default_value_t, ignore_case = true)]
+    pub(super) redis_files: Choice,
     /// Also listen on this Unix socket
     #[arg(long, value_name = "PATH", help_heading = REDIS)]
     unixsocket: Option<String>,
@@ -199,36 +220,46 @@ impl StartArgs {
 }
 
 /// The password of the user `default`: from a flag, else from a variable, else from redis.conf.
-/// Variables that clients use too count only if `reads_client_variables`.
 pub(super) fn password(
     directive: Option<(String, Origin)>,
     env: &dyn Fn(&str) -> Option<String>,
-    reads_client_variables: bool,
 ) -> Result<Option<(String, String)>, Failure> {
-    let directive = directive.map(|(password, origin)| (origin, (password, "requirepass".into())));
-    if let Some((Origin::Flag, given)) = directive {
-        return Ok(Some(given));
-    }
-    let count = if reads_client_variables {
-        PASSWORD_VARIABLES.len()
-    } else {
-        1
+    let directive = match directive {
+        Some((password, Origin::Flag)) => return Ok(Some((password, IN_OPTION.to_owned()))),
+        other => other,
     };
-    for name in &PASSWORD_VARIABLES[..count] {
+    for name in PASSWORD_VARIABLES {
         let set = |name: &str| env(name).filter(|value| !value.is_empty());
         let file_name = format!("{name}_FILE");
         if let Some(file) = set(&file_name) {
             return Ok(Some((first_line(&unquoted(&file).into())?, file_name)));
         }
         if let Some(password) = set(name) {
-            return Ok(Some((password, (*name).to_owned())));
+            return Ok(Some((password, name.to_owned())));
         }
     }
-    Ok(directive.map(|(_, given)| given))
+    Ok(directive.map(|(password, _)| (password, IN_FILE.to_owned())))
+}
+
+/// Keeps a node without a password from starting where another image would have had one.
+pub(super) fn refuse_password_in_options(
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<(), Failure> {
+    let restricts = |word: &str| matches!(word, "--requirepass" | "--user" | "--aclfile");
+    let has_password = |options: String| options.split([' ', '=', '"', '\'']).any(restricts);
+    let mut names = OPTION_VARIABLES.into_iter();
+    match names.find(|name| env(name).is_some_and(has_password)) {
+        Some(name) => Err(Failure::usage(format!(
+            "{name} restricts access, but a node does not read that variable: remove it, and set \
+             REDIS_PASSWORD or give its options to `start`"
+        ))),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+
     use clap::FromArgMatches;
 
     use super::*;
@@ -251,18 +282,27 @@ mod tests {
 
     #[test]
     fn a_flag_overrides_a_variable_which_overrides_the_file() {
-        let chosen = |origin, variable: &str, reads_client_variables| {
+        let chosen = |origin, variable: &str| {
             let env = |name: &str| (name == variable).then(|| "variable".to_owned());
             let directive = Some(("directive".to_owned(), origin));
-            let password = password(directive, &env, reads_client_variables);
+            let password = password(directive, &env);
             password.unwrap().unwrap().0
         };
-        assert_eq!(chosen(Origin::Flag, "REDIS_PASSWORD", true), "directive");
-        assert_eq!(chosen(Origin::File, "REDIS_PASSWORD", true), "variable");
-        assert_eq!(chosen(Origin::File, "REDIS_PASSWORD", false), "directive");
-        assert_eq!(
-            chosen(Origin::File, PASSWORD_VARIABLES[0], false),
-            "variable"
-        );
+        for variable in PASSWORD_VARIABLES {
+            assert_eq!(chosen(Origin::Flag, variable), "directive");
+            assert_eq!(chosen(Origin::File, variable), "variable");
+        }
+        assert_eq!(chosen(Origin::File, "OTHER"), "directive");
+    }
+
+    #[test]
+    fn a_password_among_the_options_of_another_image_is_refused() {
+        for (options, is_refused) in [
+            ("--save 60 1 --requirepass pw", true),
+            ("--save 60 1", false),
+        ] {
+            let env = |name: &str| (name == "REDIS_ARGS").then(|| options.to_owned());
+            assert_eq!(refuse_password_in_options(&env).is_err(), is_refused);
+        }
     }
 }

@@ -194,15 +194,19 @@ pub(super) fn failover(config: &NodeConfig, view: &ClusterView, is_listed: bool)
 fn connections(config: &NodeConfig, view: &ClusterView, members: &[&MemberInfo]) -> Option<String> {
     // The view has only the Cluster ports, but the ports of `start` move together.
     let port = |address: &str| address.rsplit_once(':')?.1.parse::<u16>().ok();
-    let distance = port(&view.my_info.resp_addr)?.wrapping_sub(port(&config.single_addr()?)?);
-    let sentinels = members.iter().filter_map(|it| {
-        let single = port(&it.resp_addr)?.wrapping_sub(distance);
-        Some(host_port(host_of(&it.resp_addr), single))
+    let own = port(&config.single_addr()?)?;
+    let own = config.sentinel_listen.map_or(own, |listen| listen.port());
+    let distance = port(&view.my_info.resp_addr)?.wrapping_sub(own);
+    let sentinels = members.iter().filter_map(|member| {
+        let sentinel = port(&member.resp_addr)?.wrapping_sub(distance);
+        Some(host_port(host_of(&member.resp_addr), sentinel))
     });
     let mut haproxy = format!("mydatastore haproxy --node {}", view.my_info.http_addr);
     let mut passwords = "";
     if !users_of(view).is_open() {
         haproxy += " --password-file FILE";
+    }
+    if !users_of(view).is_open() && config.sentinel_listen.is_none() {
         passwords = "  Passwords: give the password twice, for the master and for the Sentinels\n";
     }
     Some(format!(

@@ -1,9 +1,9 @@
 //! What a node's last start declared for the whole cluster: users, the password and eviction.
 //!
-//! These are stored in the cluster, where commands change them too. Only this record tells an edit,
-//! which has to take effect as it does in Redis, from an outdated file, which must undo nothing.
+//! These are stored in the cluster, where commands change them too. This record tells a changed
+//! file, which may have to take effect as it does in Redis, from one that must undo nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mds_access::password::{salt_of, sha256_hex};
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::home;
-use super::setup::Limits;
+use super::setup::{Limits, Positions};
 
 const FILE: &str = "declared-users.json";
 const OPTIONS_FILE: &str = "declared-options.json";
@@ -30,13 +30,13 @@ impl Declared {
     }
 
     /// The users that were added, changed or deleted since the record in `dir`, if there is one.
-    pub(super) fn edited(&self, dir: &Path) -> Result<Vec<String>, String> {
+    pub(super) fn changed(&self, dir: &Path) -> Result<Option<BTreeSet<String>>, String> {
         let Some(Declared(last)) = load(dir, FILE)? else {
-            return Ok(Vec::new());
+            return Ok(None);
         };
-        let changed = self.0.keys().filter(|it| last.get(*it) != self.0.get(*it));
-        let deleted = last.keys().filter(|it| !self.0.contains_key(*it));
-        Ok(changed.chain(deleted).cloned().collect())
+        let names = self.0.keys().chain(last.keys());
+        let changed = names.filter(|name| last.get(*name) != self.0.get(*name));
+        Ok(Some(changed.cloned().collect()))
     }
 
     pub(super) fn store(&self, dir: &Path) -> Result<(), String> {
@@ -49,6 +49,8 @@ impl Declared {
 pub(super) struct DeclaredOptions {
     pub(super) password_hash: Option<String>,
     pub(super) limits: Option<Limits>,
+    /// Those of each option and user.
+    pub(super) positions: Positions,
 }
 
 impl DeclaredOptions {
@@ -60,6 +62,7 @@ impl DeclaredOptions {
         DeclaredOptions {
             password_hash: password.map(|password| slow_hash(password, node, DEFAULT)),
             limits,
+            positions: Positions::new(),
         }
     }
 
@@ -68,11 +71,11 @@ impl DeclaredOptions {
         load(dir, OPTIONS_FILE)
     }
 
-    /// An option that was left out keeps its last value, so that giving it again is no edit.
+    /// A password that was left out keeps its last value, so that giving it again is no edit.
     pub(super) fn store(self, last: DeclaredOptions, dir: &Path) -> Result<(), String> {
         let options = DeclaredOptions {
             password_hash: self.password_hash.or(last.password_hash),
-            limits: self.limits.or(last.limits),
+            ..self
         };
         store(&options, dir, OPTIONS_FILE)
     }

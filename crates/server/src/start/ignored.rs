@@ -3,15 +3,14 @@
 /// Each reason with its directives. A name that ends with `*` is a prefix.
 const IGNORED: [(&str, &str); 9] = [
     (
-        "persistence (the WAL replaces RDB and AOF files; see the setting fsync)",
-        "save append* aof-* auto-aof-* no-appendfsync-on-rewrite rdb* dbfilename \
-         stop-writes-on-bgsave-error sanitize-dump-payload",
+        "persistence (the WAL makes writes durable; see the setting fsync)",
+        "appendfsync aof-* auto-aof-* no-appendfsync-on-rewrite rdb* stop-writes-on-bgsave-error \
+         sanitize-dump-payload",
     ),
     (
         "replication (add nodes with --join)",
-        "repl* slave* master* primary* min-replicas-* min-slaves-* dual-channel-* cluster-* \
-         slot-migration-* propagation-error-behavior import-mode tls-replication tls-cluster \
-         tls-client-*",
+        "repl* slave* master* primary* min-replicas-max-lag min-slaves-max-lag dual-channel-* \
+         cluster-* slot-migration-* propagation-error-behavior import-mode tls-client-*",
     ),
     (
         "process (a node stays in the foreground and logs to standard error)",
@@ -27,18 +26,17 @@ const IGNORED: [(&str, &str); 9] = [
     (
         "threads and sockets",
         "hz dynamic-hz io-threads* tcp-* server-cpulist server_cpulist bio-* bio_* bgsave* \
-         aof_rewrite_cpulist max-new-* prefetch-* bind-source-addr socket-mark-id rdma-* mptcp \
-         unixsocketgroup",
+         aof_rewrite_cpulist max-new-* prefetch-* bind-source-addr socket-mark-id rdma-* mptcp",
     ),
     (
         "limits and diagnostics (fixed, or changed with CONFIG SET)",
-        "databases client-* proto-max-bulk-len lua-* busy-reply-threshold tracking-* slowlog-* \
+        "databases client-* proto-max-bulk-len lua-* tracking-* slowlog-* \
          commandlog-* latency-* acllog-max-len enable-* \
          extended-redis-compatibility",
     ),
     (
-        "TLS tuning (a node uses TLS 1.2 and 1.3 with fixed ciphers)",
-        "tls-protocols tls-ciphers* tls-prefer-server-ciphers tls-session-* tls-dh-params-file \
+        "TLS tuning (a node has a fixed list of strong ciphers)",
+        "tls-ciphers* tls-prefer-server-ciphers tls-session-* tls-dh-params-file \
          tls-auto-reload-interval",
     ),
     (

@@ -1,22 +1,24 @@
 //! What `start` does while its node runs: once the [membership policy](super::admission) lets it
-//! serve, it sets the cluster up, admits clients and prints the banner.
+//! serve, it loads Redis' files, sets the cluster up, admits clients and prints the banner.
 
 use std::future::pending;
 use std::time::Duration;
 
 use mds_cli::output;
 use mds_cluster::membership::Wanted;
-use mds_cluster::state::EventSetting;
+use mds_cluster::state::{EventSetting, levels};
 use mds_cluster::{ClusterView, MemberState};
+use mds_http::LocalRoutes;
 use mds_runtime::NodeHandle;
 use mds_types::{FeatureLevel, RingStage};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::first_load::{FirstLoad, Loaded};
 use super::home::Membership;
 use super::role::Role;
 use super::setup::ClusterSetup;
-use super::{admission, banner, home};
+use super::{admission, banner, default_keyspace, home};
 use crate::config::NodeConfig;
 use crate::serve::{ClientGate, cluster_settings};
 
@@ -29,6 +31,7 @@ const SETUP_PATIENCE: Duration = Duration::from_secs(5);
 /// All that was decided before the node started.
 pub(super) struct Launch {
     pub(super) role: Role,
+    pub(super) first_load: Option<FirstLoad>,
     pub(super) wanted: Wanted,
     pub(super) config: NodeConfig,
     pub(super) setup: ClusterSetup,
@@ -44,19 +47,25 @@ pub(super) struct Launch {
 
 impl Launch {
     /// Runs beside the node. An error stops the node, and `Ok` restarts it.
-    pub(super) async fn run(self, handle: NodeHandle, gate: ClientGate) -> Result<(), String> {
+    pub(super) async fn run(
+        self,
+        handle: NodeHandle,
+        routes: LocalRoutes,
+        gate: ClientGate,
+    ) -> Result<(), String> {
         let (allow, may_serve) = watch::channel(false);
         let dir = &self.config.data_dir;
         let policy = admission::run(self.wanted.clone(), dir, handle.clone(), &gate, allow);
         tokio::select! {
             ended = policy => ended,
-            Err(why) = self.serve(handle, &gate, may_serve) => Err(why),
+            Err(why) = self.serve(handle, &routes, &gate, may_serve) => Err(why),
         }
     }
 
     async fn serve(
         &self,
         mut handle: NodeHandle,
+        routes: &LocalRoutes,
         gate: &ClientGate,
         mut may_serve: watch::Receiver<bool>,
     ) -> Result<(), String> {
@@ -73,7 +82,8 @@ impl Launch {
         // A new cluster raises its level a moment after its creation.
         let level = self.config.level_max().min(FeatureLevel::KNOWN);
         let is_ready = |view: &ClusterView| {
-            is_admitted(view) && (view.members.len() > 1 || view.level >= level)
+            let is_raised = view.level >= level || view.access.holds_level();
+            is_admitted(view) && (view.members.len() > 1 || is_raised)
         };
         until(&mut handle, is_ready).await;
         let view = handle.view();
@@ -82,6 +92,21 @@ impl Launch {
             && view.standing == MemberState::Active;
         if is_founder {
             let _ = timeout(SETUP_PATIENCE, until(&mut handle, |it| it.level >= level)).await;
+        }
+        if self.role != Role::Serve {
+            let chosen = default_keyspace::choose(handle.clone(), routes.clone(), is_founder);
+            let chosen = tokio::spawn(chosen);
+            let is_alone = view.members.len() == 1;
+            if (is_founder || is_alone) && handle.view().level >= levels::SAFE_DEFAULTS {
+                let _ = timeout(SETUP_PATIENCE, chosen).await;
+            }
+        }
+        let mut loaded = Loaded::Nothing;
+        if let Some(first_load) = &self.first_load {
+            loaded = first_load.run(&handle, routes, gate).await?;
+            let first_load = first_load.clone();
+            let handle = handle.clone();
+            tokio::spawn(async move { first_load.follow(handle).await });
         }
         let is_new_ring_of_several = is_founder && view.members.len() > 1;
         let mut warnings = self
@@ -98,7 +123,8 @@ impl Launch {
             return Ok(());
         }
         let view = handle.view();
-        let ready = banner::ready(&self.config, &view, is_founder, &warnings);
+        let is_empty = is_founder && loaded == Loaded::Nothing;
+        let ready = banner::ready(&self.config, &view, is_empty, &warnings);
         output::progress(format!("\n{ready}\n{}", self.next_steps(&view)));
         self.follow(handle, &view).await
     }
@@ -115,9 +141,8 @@ impl Launch {
         })
         .await;
         if handle.view().is_held_below_floor() {
-            let is_founder = false;
             self.setup
-                .apply_users(handle, &self.config.data_dir, is_founder)
+                .apply_users(handle, &self.config.data_dir)
                 .await?;
             gate.open().await;
         }

@@ -23,6 +23,8 @@ mod args;
 mod banner;
 mod callers;
 mod declared;
+mod default_keyspace;
+mod first_load;
 mod home;
 mod ignored;
 mod launch;
@@ -37,7 +39,6 @@ mod unused;
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -50,18 +51,26 @@ use mds_runtime::random_bytes;
 use mds_tls::Token;
 use mds_types::ClusterConfig;
 
-pub(crate) use self::args::{StartArgs, TOKEN_VARIABLE, TokenArgs, wrap_directives};
+pub(crate) use self::args::{
+    StartArgs, TOKEN_VARIABLE, TokenArgs, server_password_variables, wrap_directives,
+};
 pub(crate) use self::translation::is_directive;
 
 use self::addresses::{Listeners, Network};
+use self::first_load::FirstLoad;
 use self::home::{Membership, Stored};
 use self::launch::Launch;
 use self::new_cluster::NewCluster;
 use self::role::{Request, Role};
-use crate::config::{ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, TlsMode, unquoted};
+use self::translation::Translation;
+use crate::config::{
+    ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, ProtectedMode, TlsMode, unquoted,
+};
 use crate::network::{interfaces, names, wildcards};
+use crate::redis_files::RedisFiles;
+use crate::redis_files::records::Records;
 use crate::serve;
-use crate::serve::{Exit, Startup};
+use crate::serve::{Exit, Held, Startup};
 
 /// How long a name of `bind` is waited for while no name server answers.
 const BIND_NAME_PATIENCE: Duration = Duration::from_secs(120);
@@ -95,10 +104,11 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         output::note(format!("Redis options: {line}"));
     }
     let mut request = request(args, &effective.config)?;
-    let mut dump = None;
+    let files = redis_files(&effective);
+    effective.redis.files = files.clone();
     // A node keeps the directory that an earlier start has chosen for it.
     if !request.has_cluster_settings || home::has_subdirectory(&effective.config.data_dir) {
-        dump = choose_data_dir(&mut effective.config);
+        effective.config.data_dir = home::data_dir_in(&effective.config.data_dir);
     }
     request.has_cluster_settings |= is_init_pending;
     let (dir, engine) = (
@@ -123,15 +133,15 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         }
         _ => {}
     }
-    let password = args::password(translation.password, &environment, role != Role::Serve)?;
-    if let Some((password, source)) = password {
-        if source != "requirepass" {
-            output::note(match translation.ignores_password {
-                true => format!("ignoring {source}: the line `user default` decides"),
-                false => format!("using the password from {source}"),
-            });
-        }
-        translation.setup.password = (!translation.ignores_password).then_some(password);
+    take_password(&mut translation, &mut effective)?;
+    if role == Role::Serve
+        && translation.encrypts_peers
+        && effective.config.tls_nodes == TlsMode::Off
+    {
+        return Err(Failure::usage(
+            "tls-cluster and tls-replication do not encrypt the traffic of a cluster that is \
+             formed with seeds: set tls_nodes, or remove them",
+        ));
     }
     let listeners = &translation.listeners;
     let (tokens, membership) = match &role {
@@ -159,24 +169,34 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     if !stored.has_cluster() {
         check_port_is_free(&effective.config)?;
     }
-    if let Some(file) = dump {
-        output::note(format!(
-            "{0} is not loaded. To import it, run `mydatastore import {0}{1}` once the node is \
-             ready",
-            file.display(),
-            banner::node_option(&effective.config)
-        ));
+    let first_load = files.map(|files| FirstLoad {
+        files,
+        choice: args.redis_files,
+        data_dir: dir.clone(),
+        node_option: banner::node_option(&effective.config),
+    });
+    let objection_of_files = match &first_load {
+        Some(first_load) if !stored.has_cluster() => {
+            first_load.check_new_node(&role, args.new_cluster)?
+        }
+        _ => None,
+    };
+    if let Some(first_load) = &first_load
+        && stored.has_cluster()
+        && Records(&dir).knows_files()
+        && !Records(&dir).has_had_no_data()
+    {
+        first_load.check_changes().map_err(Failure::usage)?;
     }
+
     let joins = matches!(role, Role::Join(..) | Role::JoinOrForm(..));
     let has_peers = stored.membership.is_some() || joins;
     if role != Role::Serve {
-        let stored = home::store(
-            &dir,
-            &engine,
-            &tokens,
-            membership.as_ref().filter(|_| has_peers),
-        );
-        stored.map_err(Failure::unavailable)?;
+        let membership = membership.as_ref().filter(|_| has_peers);
+        home::store(&dir, &engine, &tokens, membership).map_err(Failure::unavailable)?;
+        if !stored.has_cluster() {
+            Records(&dir).note_no_data().map_err(Failure::unavailable)?;
+        }
     }
     if matches!(role, Role::Create(_)) {
         let probation = match callers::is_called(effective.config.peer_listen)? {
@@ -187,7 +207,19 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     }
     let is_alone = role != Role::Serve && !has_peers;
     let hosts = listed::hosts(&request.join).to_vec();
-    let holds_clients = is_alone || joins || !hosts.is_empty() && stored.is_cluster_by_itself();
+    let may_load = Records(&dir).has_had_no_data()
+        && first_load
+            .as_ref()
+            .is_some_and(|load| load.files.find().is_some());
+    let holds_clients =
+        is_alone || joins || may_load || !hosts.is_empty() && stored.is_cluster_by_itself();
+    let held = if holds_clients {
+        Held::AllPorts
+    } else if !stored.has_cluster() && translation.setup.password.is_some() {
+        Held::RedisPorts
+    } else {
+        Held::Nothing
+    };
     let events = serve::cluster_settings::option(&effective);
     let mut introduction = Introduction {
         is_serving: !holds_clients,
@@ -197,7 +229,8 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     let founding = match role {
         Role::Create(_) => Founding::Alone,
         Role::JoinOrForm(..) => {
-            introduction.objection = args.new_cluster.objection(&effective.config);
+            let objection = args.new_cluster.objection(&effective.config);
+            introduction.objection = objection.or(objection_of_files);
             introduction.options = new_cluster::option_digests(&translation.setup, events);
             Founding::WithHosts
         }
@@ -205,6 +238,7 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     };
     let wanted_quorums = (role != Role::Serve).then(|| ClusterConfig::default().quorums());
     let launch = Launch {
+        first_load: first_load.filter(|_| role != Role::Serve),
         role,
         wanted: Wanted { hosts, founding },
         config: effective.config.clone(),
@@ -216,14 +250,42 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     };
     let startup = Startup {
         is_alone,
-        holds_clients,
+        held,
         // `serve` takes neither option.
         yields_to_init: is_alone && !request.has_token_option && given(&args.advertise).is_none(),
         introduction,
         wanted_quorums,
-        task: Box::new(|handle, gate| Box::pin(launch.run(handle, gate))),
+        task: Box::new(|handle, routes, gate| Box::pin(launch.run(handle, routes, gate))),
     };
     serve::main_with(effective, Some(startup)).map_err(Failure::unavailable)
+}
+
+/// Chooses the password of the user `default` among its sources.
+fn take_password(translation: &mut Translation, effective: &mut Effective) -> Result<(), Failure> {
+    let Some((password, source)) = args::password(translation.password.take(), &environment)?
+    else {
+        return args::refuse_password_in_options(&environment);
+    };
+    let is_in_file = source == args::IN_FILE;
+    if translation.ignores_password {
+        // Within one file this is Redis' rule, and the report has named it.
+        if is_in_file || password.is_empty() || translation.setup.declares_password(&password) {
+            return Ok(());
+        }
+        return Err(Failure::usage(format!(
+            "the password from {source} differs from those of the line `user default`: remove one \
+             of them"
+        )));
+    }
+    if !is_in_file && source != args::IN_OPTION {
+        output::note(format!("using the password from {source}"));
+    }
+    // With seeds, the HTTP port is open before the cluster has the password.
+    if !password.is_empty() && effective.origin("protected_mode") == Origin::DefaultVariable {
+        effective.config.protected_mode = ProtectedMode::Auto;
+    }
+    translation.setup.password = Some(password);
+    Ok(())
 }
 
 /// A taken port is a configuration error for a new node, so that no service manager retries. The
@@ -313,12 +375,18 @@ fn listed_as(
     listed::own_ip(join, &placed.config, &network.interfaces)
 }
 
-/// Returns the data of Redis that the configured directory has.
-fn choose_data_dir(config: &mut NodeConfig) -> Option<PathBuf> {
-    let files = ["dump.rdb", "appendonlydir", "appendonly.aof"];
-    let files = files.map(|name| config.data_dir.join(name));
-    config.data_dir = home::data_dir_in(&config.data_dir);
-    files.into_iter().find(|path| path.exists())
+/// Where Redis' files are. A volume that several nodes share has no place for them.
+fn redis_files(effective: &Effective) -> Option<RedisFiles> {
+    let files = effective.redis.files.clone()?;
+    let beside_data = RedisFiles {
+        dir: effective.config.data_dir.clone(),
+        ..files.clone()
+    };
+    let has_default_dir = effective.origin("data_dir") == Origin::Default;
+    if has_default_dir && !files.exist() && beside_data.exist() {
+        return Some(beside_data);
+    }
+    Some(files).filter(|files| !files.dir.text().contains(serve::SLOT))
 }
 
 /// Completes the settings of a node that runs like `serve`, which has no membership to store.
@@ -338,7 +406,9 @@ fn configure_serve(
          `mydatastore init`",
     );
     if listeners.is_given() {
-        let placed = listeners.place_single(effective, &interfaces::addresses());
+        let interfaces = interfaces::addresses();
+        let placed = listeners.place_single(effective, &interfaces);
+        let placed = placed.and_then(|()| listeners.narrow_defaults(effective, &interfaces));
         placed.map_err(Failure::usage)?;
     }
     Ok(None)

@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use mds_access::Secret;
-use mds_access::password::{salt_of, sha256_hex};
 use mds_cli::output;
 use mds_cluster::membership::{Introduction, Objection};
 use mds_cluster::state::EventSetting;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::setup::ClusterSetup;
+use super::setup::{ClusterSetup, digest};
 use crate::backup::NodeBackup;
 use crate::config::NodeConfig;
 
@@ -78,9 +75,8 @@ pub(super) fn option_digests(
             events.map(|events| events.bits.to_string()),
         ),
     ];
-    let digest = |(name, value): (&str, Option<String>)| {
-        let secret = Secret::new(&sha256_hex(value?.as_bytes()), salt_of("founding", name));
-        Some((name.to_owned(), xxh3_64(secret.to_string().as_bytes())))
+    let digested = |(name, value): (&str, Option<String>)| {
+        Some((name.to_owned(), digest("founding", name, &value?)))
     };
-    given.into_iter().filter_map(digest).collect()
+    given.into_iter().filter_map(digested).collect()
 }

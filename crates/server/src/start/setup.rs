@@ -2,16 +2,19 @@
 //!
 //! **Invariants**
 //!
-//! 1. While a node is the only member, its options apply at every start, as in Redis. So do
-//!    those of the nodes that form a cluster together, once.
-//! 2. In a larger cluster they only add what is missing, so a joining or restarted node never
-//!    changes a password and never makes a database evict keys.
-//! 3. An option that is left out changes nothing: a password stays until it is replaced.
-//! 4. Despite 2, an option that was [edited](super::declared) since this node's last start applies.
-//!    Only an empty password does not, because a variable that is not set gives one.
+//! 1. While a node is the only member, its users and its password apply at every start, as in
+//!    Redis. So do those of the nodes that form a cluster together, once. Eviction has
+//!    [rules of its own](limits).
+//! 2. In a larger cluster they only add what it has never had, so a joining or restarted node never
+//!    changes a password, brings back a deleted user, or makes a database evict keys.
+//! 3. A password that is left out stays until it is replaced.
+//! 4. Despite 2, an option that has [changed](super::declared) since this node's last start
+//!    applies, unless [another node has applied it](history). An empty password does not either,
+//!    because a variable that is not set gives one.
 //! 5. Despite 3, a user that was deleted in this node's files is deleted, and `rename-command`
 //!    applies to all users.
 
+mod history;
 mod limits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,16 +22,27 @@ use std::path::Path;
 use std::time::Duration;
 
 use mds_access::{DEFAULT, User};
-use mds_cluster::ClusterView;
+use mds_cluster::{ClusterView, MemberState};
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
 
+use self::history::History;
+pub(super) use self::history::{Positions, digest};
+use self::limits::LastStart;
 pub(super) use self::limits::Limits;
 use super::declared::{Declared, DeclaredOptions};
 
 /// How often, and how far apart, a member tries to make a change. Its peers may start later.
 const ATTEMPTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
+
+/// The names of options in the [`History`].
+const PASSWORD: &str = "requirepass";
+const LIMITS: &str = "maxmemory";
+
+fn user_option(name: &str) -> String {
+    format!("user {name}")
+}
 
 /// What the options ask of the cluster.
 #[derive(Clone, Default)]
@@ -47,10 +61,11 @@ pub(super) struct ClusterSetup {
     pub(super) is_volatile: bool,
 }
 
-/// What has changed in the options since the node's last start.
+/// What this node is the first to ask of the cluster.
 #[derive(Default)]
 struct Edits {
-    users: Vec<String>,
+    /// The users that were added, changed or deleted.
+    users: BTreeSet<String>,
     has_new_password: bool,
 }
 
@@ -62,9 +77,20 @@ impl ClusterSetup {
         })
     }
 
+    /// Whether the line `user default` has this password.
+    pub(super) fn declares_password(&self, password: &str) -> bool {
+        let hash = mds_access::password::sha256_hex(password.as_bytes());
+        let forms = [format!(">{password}"), format!("#{hash}")];
+        let mut rules = self.users.get(DEFAULT).into_iter().flatten();
+        rules.any(|rule| forms.contains(rule))
+    }
+
+    fn given_password(&self) -> Option<&str> {
+        self.password.as_deref().filter(|text| !text.is_empty())
+    }
+
     fn declared_options(&self, view: &ClusterView) -> DeclaredOptions {
-        let password = self.password.as_deref().filter(|text| !text.is_empty());
-        DeclaredOptions::of(password, self.limits(), &view.me.to_string())
+        DeclaredOptions::of(self.given_password(), self.limits(), &view.me.to_string())
     }
 
     /// The users to change, each with its rules.
@@ -75,9 +101,7 @@ impl ClusterSetup {
         is_alone: bool,
     ) -> BTreeMap<String, Vec<String>> {
         let mut changes = self.users.clone();
-        changes.retain(|name, _| {
-            is_alone || edits.users.contains(name) || !view.access.users.contains_key(name)
-        });
+        changes.retain(|name, _| is_alone || edits.users.contains(name));
         for rules in changes.values_mut() {
             rules.insert(0, "reset".to_owned());
         }
@@ -85,8 +109,7 @@ impl ClusterSetup {
             Some("") if users_of(view).is_open() || self.users.contains_key(DEFAULT) => None,
             Some("") => is_alone.then(|| "nopass".to_owned()),
             Some(password) => {
-                let is_edited =
-                    edits.has_new_password || edits.users.iter().any(|name| name == DEFAULT);
+                let is_edited = edits.has_new_password || edits.users.contains(DEFAULT);
                 (is_alone || is_edited || users_of(view).is_open()).then(|| format!(">{password}"))
             }
             None => None,
@@ -104,6 +127,38 @@ impl ClusterSetup {
         changes
     }
 
+    /// The users that this node's files add, change or delete.
+    fn edited_users(
+        &self,
+        changed: Option<&BTreeSet<String>>,
+        view: &ClusterView,
+        history: &mut History,
+    ) -> BTreeSet<String> {
+        let mut names = BTreeSet::from_iter(self.users.keys().cloned());
+        names.extend(changed.into_iter().flatten().cloned());
+        names.retain(|name| {
+            let option = user_option(name);
+            let is_new = || {
+                !view.access.users.contains_key(name)
+                    && history::latest(&view.declarations, &option).is_none()
+            };
+            let has_changed = changed.map_or_else(is_new, |changed| changed.contains(name));
+            let rules = self
+                .users
+                .get(name)
+                .map(|rules| format!("user\n{}", rules.join("\n")));
+            let value = || {
+                digest(
+                    &view.cluster.to_string(),
+                    &option,
+                    &rules.unwrap_or_default(),
+                )
+            };
+            history.is_edit(&view.declarations, &option, has_changed, value)
+        });
+        names
+    }
+
     /// Applies the options through a node that serves. Returns a sentence for each ignored one.
     pub(super) async fn apply(
         &self,
@@ -111,11 +166,47 @@ impl ClusterSetup {
         dir: &Path,
         is_founder: bool,
     ) -> Result<Vec<&'static str>, String> {
-        let mut ignored = self.apply_users(handle, dir, is_founder).await?;
+        let view = handle.view();
         let last = DeclaredOptions::load(dir)?;
-        let last_limits = last.as_ref().map(|last| last.limits);
-        ignored.extend(limits::apply(self.limits(), last_limits, handle, is_founder).await?);
-        let options = self.declared_options(&handle.view());
+        let mut options = self.declared_options(&view);
+        let positions = last.as_ref().map(|last| last.positions.clone());
+        let mut history = History::new(positions.unwrap_or_default());
+
+        let is_other = |last: &DeclaredOptions| last.password_hash != options.password_hash;
+        let has_new_password = self.given_password().is_some_and(|password| {
+            let has_changed = last.as_ref().is_some_and(is_other);
+            let value = || digest(&view.cluster.to_string(), PASSWORD, password);
+            history.is_edit(&view.declarations, PASSWORD, has_changed, value)
+        });
+        let mut ignored = self
+            .apply_users_after(&mut history, handle, dir, is_founder, has_new_password)
+            .await?;
+
+        let limits = self.limits();
+        let has_changed = last.as_ref().is_some_and(|last| last.limits != limits);
+        let value = || Limits::encode(limits);
+        let has_new_limits =
+            has_changed && history.is_edit(&view.declarations, LIMITS, has_changed, value);
+        // Another node may have applied an edit that this one has never started with.
+        let declared = history::latest(&view.declarations, LIMITS).map(Limits::decode);
+        let last_start = match &last {
+            Some(last) if has_new_limits => {
+                let own = last.limits.filter(|limits| limits.are_in_force(&view));
+                LastStart::of(declared.unwrap_or(own))
+            }
+            Some(_) => LastStart::of(limits),
+            None => LastStart::Unknown,
+        };
+        let is_founder = is_founder || last.is_none() && is_formed_with_this_start(&view);
+        ignored.extend(limits::apply(limits, last_start, handle, is_founder).await?);
+        // Options that were ignored must not count as an edit that others catch up with.
+        let is_recorded =
+            |limits: Limits| declared.is_some() || limits.are_in_force(&handle.view());
+        if !has_changed && limits.is_some_and(is_recorded) {
+            history.is_edit(&view.declarations, LIMITS, has_changed, value);
+        }
+
+        options.positions = history.note(handle.clone()).await;
         // A node has to start on a full disk.
         if let Err(error) = options.store(last.unwrap_or_default(), dir) {
             tracing::warn!(error, "cannot record the options of this start");
@@ -123,28 +214,58 @@ impl ClusterSetup {
         Ok(ignored)
     }
 
-    /// As [`Self::apply`], for the users and the password. It needs only Raft.
-    pub(super) async fn apply_users(
+    /// Applies the users and the password to a cluster of an older release, which has no record of
+    /// earlier options. It needs only Raft.
+    pub(super) async fn apply_users(&self, handle: &NodeHandle, dir: &Path) -> Result<(), String> {
+        let mut history = History::default();
+        let is_founder = false;
+        let has_new_password = false;
+        self.apply_users_after(&mut history, handle, dir, is_founder, has_new_password)
+            .await
+            .map(drop)
+    }
+
+    async fn apply_users_after(
         &self,
+        history: &mut History,
         handle: &NodeHandle,
         dir: &Path,
         is_founder: bool,
+        has_new_password: bool,
     ) -> Result<Vec<&'static str>, String> {
         let view = handle.view();
         let declared = self
             .has_file
             .then(|| Declared::of(&self.users, &view.me.to_string()));
-        let is_other_password = |last: DeclaredOptions| {
-            last.password_hash != self.declared_options(&view).password_hash
-        };
+        let changed = declared
+            .as_ref()
+            .map_or(Ok(None), |users| users.changed(dir))?;
         let edits = Edits {
-            users: declared
-                .as_ref()
-                .map_or(Ok(Vec::new()), |users| users.edited(dir))?,
-            has_new_password: DeclaredOptions::load(dir)?.is_some_and(is_other_password),
+            users: self.edited_users(changed.as_ref(), &view, history),
+            has_new_password,
         };
-        let (is_alone, mut ignored) = (is_founder || view.members.len() == 1, Vec::new());
+        let is_alone = is_founder || view.members.len() == 1;
         let changes = self.user_changes(&view, &edits, is_alone);
+        let mut ignored = Vec::new();
+        let is_missing =
+            |name| !view.access.users.contains_key(name) && !changes.contains_key(name);
+        if self.users.keys().any(is_missing) {
+            ignored.push(
+                "this node's files declare a user that the cluster has deleted: remove its line, \
+                 or add the user again with `mydatastore user set`",
+            );
+        }
+        let is_kept = |name: &String| {
+            !self.users.contains_key(name)
+                && !edits.users.contains(name)
+                && view.access.users.contains_key(name)
+        };
+        if changed.iter().flatten().any(is_kept) {
+            ignored.push(
+                "the cluster keeps a user that was deleted in this node's files, because it was \
+                 added again after another node had deleted it: see `mydatastore user list`",
+            );
+        }
         for (name, rules) in &changes {
             let errand = Errand::SetUser {
                 name: name.clone().into(),
@@ -163,7 +284,7 @@ impl ClusterSetup {
         if let Some(Err(error)) = declared.map(|it| it.store(dir)) {
             tracing::warn!(error, "cannot record which users the files declare");
         }
-        if let Some(password) = self.password.clone().filter(|it| !it.is_empty())
+        if let Some(password) = self.given_password().map(str::to_owned)
             && changes.get(DEFAULT).is_none_or(Vec::is_empty)
         {
             let (name, password) = (DEFAULT.into(), password.into());
@@ -177,6 +298,13 @@ impl ClusterSetup {
         }
         Ok(ignored)
     }
+}
+
+/// With seeds, `init` has formed the cluster while its nodes were waiting.
+fn is_formed_with_this_start(view: &ClusterView) -> bool {
+    view.topology.version.0 == 1
+        && view.standing == MemberState::Active
+        && view.members.values().all(|member| member.boot <= 1)
 }
 
 async fn change(handle: &NodeHandle, what: &str, errand: Errand) -> Result<(), String> {

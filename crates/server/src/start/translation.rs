@@ -10,9 +10,10 @@
 //! 5. A file gives no more access than in Redis. `e2e/redis_conf.py` runs the same files on both.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use mds_access::{CommandId, DEFAULT, Secret, User};
 
@@ -21,20 +22,30 @@ use super::ignored;
 use super::redis_conf::Directive;
 use super::setup::ClusterSetup;
 use crate::config::{ConfigValue, Effective, Origin, TlsMode, units};
+use crate::redis_files::RedisFiles;
 
 /// The directives that have a meaning here.
-const USED: [&str; 31] = [
+const USED: [&str; 45] = [
     "acl-pubsub-default",
     "aclfile",
+    "appenddirname",
+    "aof-load-truncated",
+    "appendfilename",
+    "appendonly",
     "availability-zone",
     "bind",
+    "busy-reply-threshold",
     "cluster-enabled",
+    "dbfilename",
     "dir",
     "include",
     "loglevel",
+    "lua-time-limit",
     "maxclients",
     "maxmemory",
     "maxmemory-policy",
+    "min-replicas-to-write",
+    "min-slaves-to-write",
     "notify-keyspace-events",
     "port",
     "protected-mode",
@@ -43,6 +54,7 @@ const USED: [&str; 31] = [
     "replica-announce-port",
     "replicaof",
     "requirepass",
+    "save",
     "sentinel",
     "slaveof",
     "timeout",
@@ -50,15 +62,22 @@ const USED: [&str; 31] = [
     "tls-auth-clients-user",
     "tls-ca-cert-file",
     "tls-cert-file",
+    "tls-cluster",
     "tls-key-file",
     "tls-port",
+    "tls-protocols",
+    "tls-replication",
     "unixsocket",
+    "unixsocketgroup",
     "unixsocketperm",
     "user",
 ];
 
 /// The port of Redis.
 pub(super) const REDIS_PORT: u16 = 6379;
+
+/// The longest of the save points that Redis has by default.
+const DEFAULT_SAVE_S: u64 = 3600;
 
 /// Whether Redis or Valkey has a directive of this name.
 pub(crate) fn is_directive(name: &str) -> bool {
@@ -73,6 +92,8 @@ pub(super) struct Translation {
     pub(super) password: Option<(String, Origin)>,
     /// Whether a line `user default` overrules any password. One with `nopass` does not.
     pub(super) ignores_password: bool,
+    /// Whether Redis would encrypt the traffic between its servers.
+    pub(super) encrypts_peers: bool,
     pub(super) setup: ClusterSetup,
     /// What was used and what was not, one line each.
     pub(super) report: Vec<String>,
@@ -92,9 +113,11 @@ pub(super) fn translate(
     };
     translator.check_names()?;
     translator.paths()?;
+    translator.files(directives)?;
     translator.settings()?;
     translator.listeners()?;
     translator.memory()?;
+    translator.safeguards()?;
     translator.users(directives)?;
     Ok(translator.finish())
 }
@@ -208,6 +231,46 @@ impl<'a> Translator<'a> {
                 self.set(directive, setting, &path.text())?;
             }
         }
+        Ok(())
+    }
+
+    /// Without `dir`, Redis' files are in the working directory, or where the data is told to be.
+    fn files(&mut self, directives: &[Directive]) -> Result<(), String> {
+        let dir = match self.get("dir") {
+            Some(directive) => PathBuf::parse(directive.value()?)?,
+            None if self.effective.origin("data_dir") == Origin::Default => PathBuf::from("."),
+            None => self.effective.config.data_dir.clone(),
+        };
+        let mut files = RedisFiles::in_dir(dir);
+        for (name, file_name) in [
+            ("dbfilename", &mut files.dbfilename),
+            ("appenddirname", &mut files.appenddirname),
+            ("appendfilename", &mut files.appendfilename),
+        ] {
+            if let Some(directive) = self.get(name) {
+                directive.value()?.clone_into(file_name);
+                if file_name.contains('/') {
+                    return Err(directive.error("expected a name, not a path"));
+                }
+            }
+        }
+        files.appendonly = self.parsed("appendonly", bool::parse)?;
+        files.loads_truncated_aof = self.parsed("aof-load-truncated", bool::parse)? != Some(false);
+        files.is_shard = self.parsed("cluster-enabled", bool::parse)? == Some(true);
+        let origin = self.effective.origin("single_listen");
+        let has_own_address = !matches!(origin, Origin::Default | Origin::DefaultVariable);
+        match port_of_file(directives, has_own_address) {
+            PortOfFile::NoFile => {}
+            PortOfFile::Used => files.takes_port = true,
+            PortOfFile::Left(port) => files.is_port_taken = is_taken(port),
+        }
+        let is_dir_of_file = |line: &&Directive| line.name == "dir" && line.origin == Origin::File;
+        if let Some(line) = directives.iter().rfind(is_dir_of_file) {
+            let dir = PathBuf::parse(line.value()?)?;
+            files.overruled_dir = Some(dir).filter(|dir| *dir != files.dir);
+        }
+        files.save_every = longest_save_point(directives)?;
+        self.effective.redis.files = Some(files);
         Ok(())
     }
 
@@ -338,6 +401,57 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
+    /// The directives on which a user relies, and which have no setting of their own.
+    fn safeguards(&mut self) -> Result<(), String> {
+        let count = |text: &str| {
+            text.parse::<u8>()
+                .map_err(|_| "expected a number from 0 to 255".to_owned())
+        };
+        let replicas = self
+            .parsed("min-replicas-to-write", count)?
+            .or(self.parsed("min-slaves-to-write", count)?);
+        let ms = |text: &str| text.parse().map_err(|_| "expected milliseconds".to_owned());
+        self.effective.redis.busy_reply_threshold_ms =
+            (self.parsed("busy-reply-threshold", ms)?).or(self.parsed("lua-time-limit", ms)?);
+        let is_off = |name| {
+            self.get(name)
+                .is_some_and(|directive| directive.values == ["0"])
+        };
+        if let Some(replicas @ 1..) = replicas
+            && !is_off("min-replicas-max-lag")
+            && !is_off("min-slaves-max-lag")
+        {
+            self.effective.redis.replicas_min = replicas;
+            self.notes.push(format!(
+                "min-replicas-to-write: Redis clients can write only while {} nodes with a copy \
+                 run",
+                u16::from(replicas) + 1
+            ));
+        }
+        let versions = self.parsed("tls-protocols", |versions| Ok(versions.to_owned()))?;
+        let has = |version| versions.as_ref().is_some_and(|all| all.contains(version));
+        self.effective.redis.requires_tls_1_3 = has("1.3") && !has("1.2");
+        for name in ["tls-cluster", "tls-replication"] {
+            self.result.encrypts_peers |= self.parsed(name, bool::parse)? == Some(true);
+        }
+        let is_in_file = |directive: &Directive| directive.origin == Origin::File;
+        self.effective.redis.opens_only_single_port =
+            self.get("protected-mode").is_some_and(is_in_file)
+                && !self.unused.contains_key("protected-mode");
+        match self.get("unixsocketgroup") {
+            Some(directive)
+                if self.effective.config.unix_socket.is_some()
+                    && !directive.value()?.is_empty() =>
+            {
+                Err(directive.error(
+                    "the socket gets the node's group, or that of its directory if this has the \
+                     setgid bit. Choose one of these, and remove the directive",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn memory(&mut self) -> Result<(), String> {
         let policy = self.parsed("maxmemory-policy", |policy| {
             let is_known = policy == "noeviction"
@@ -462,6 +576,62 @@ impl<'a> Translator<'a> {
         }
         self.result
     }
+}
+
+/// What a node does with the port of its redis.conf.
+enum PortOfFile {
+    NoFile,
+    Used,
+    /// `--port` or `single_listen` replaces this one.
+    Left(u16),
+}
+
+fn port_of_file(directives: &[Directive], has_own_address: bool) -> PortOfFile {
+    let last_port = |origin| {
+        let given = directives
+            .iter()
+            .rfind(|directive| directive.name == "port" && directive.origin == origin);
+        given.and_then(|directive| port(directive.value().ok()?).ok())
+    };
+    let of_file = last_port(Origin::File).unwrap_or(REDIS_PORT);
+    if directives
+        .iter()
+        .all(|directive| directive.origin != Origin::File)
+    {
+        PortOfFile::NoFile
+    } else if has_own_address || last_port(Origin::Flag).is_some_and(|own| own != of_file) {
+        PortOfFile::Left(of_file)
+    } else {
+        PortOfFile::Used
+    }
+}
+
+fn is_taken(port: u16) -> bool {
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
+}
+
+/// The lines of `save` add up, and an empty one clears them.
+fn longest_save_point(directives: &[Directive]) -> Result<Option<Duration>, String> {
+    let mut lines = directives
+        .iter()
+        .filter(|directive| directive.name == "save")
+        .peekable();
+    let mut longest = lines.peek().is_none().then_some(DEFAULT_SAVE_S);
+    for line in lines {
+        let words = line
+            .values
+            .iter()
+            .flat_map(|value| value.split_whitespace());
+        let numbers: Result<Vec<u64>, _> = words.map(str::parse).collect();
+        let numbers = numbers
+            .ok()
+            .filter(|numbers| numbers.len().is_multiple_of(2));
+        let numbers = numbers.ok_or_else(|| line.error("expected pairs of seconds and changes"))?;
+        let seconds = numbers.into_iter().step_by(2).max();
+        longest = seconds.and(seconds.max(longest));
+    }
+    Ok(longest.map(|seconds| Duration::from_secs(seconds.max(1))))
 }
 
 /// The rules of a user whose permissions and selectors each begin with all channels.

@@ -18,8 +18,9 @@ struct Shell<'a> {
 impl<'a> Shell<'a> {
     fn of(lab: &'a Lab, directory: &'a Path) -> Shell<'a> {
         for node in 1..=3 {
-            let knows_backups = || lab.metric(node, "feature_level") >= 11.0;
-            lab.wait_until("all members know backups", knows_backups);
+            let level = f64::from(mds_types::FeatureLevel::KNOWN.0);
+            let is_raised = || lab.metric(node, "feature_level") >= level;
+            lab.wait_until("the new cluster has raised its feature level", is_raised);
         }
         let node = format!("127.0.0.1:{}", lab.http_port(1));
         Shell {

@@ -23,6 +23,7 @@ mod lab;
 mod options;
 mod real_disks;
 mod real_processes;
+mod redis_files;
 mod reform;
 mod released;
 mod released_cases;

@@ -60,8 +60,14 @@ fn with_two_of_three_dead_requests_fail_fast_with_numbers_and_work_again_after_a
         let began = Instant::now();
         let reply = client.call(command).unwrap();
         println!("{command:?}: {reply} after {:?}", began.elapsed());
-        assert!(reply.contains("needed 2, got 1 of 3"), "{reply}");
+        // A Paxos round is refused before it has asked any replica.
+        let answers = u8::from(command[0] != "DEL");
+        assert!(
+            reply.contains(&format!("needed 2, got {answers} of 3")),
+            "{reply}"
+        );
     }
+
     let (status, body) = lab.http(1, "GET", "/v1/kv/k", b"");
     assert_eq!(status, 503);
     assert!(

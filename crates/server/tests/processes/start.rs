@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::ExitStatus;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
 use mds_testkit::client::Client;
+use mds_testkit::process::Process;
 
 use crate::cluster::lab::{PATIENCE, mydatastore, program};
 
@@ -21,8 +20,7 @@ const PASSWORD: &str = "s3cret pass";
 
 /// A running `start`. Dropping it kills the process.
 pub(crate) struct Node {
-    child: Child,
-    lines: Receiver<String>,
+    process: Process,
     log: std::path::PathBuf,
 }
 
@@ -50,53 +48,38 @@ impl Node {
     pub(crate) fn installed(root: &Path, node: u16, arguments: &[&str]) -> Node {
         reserve(node);
         let (port, log) = ((PORT + node).to_string(), root.join(format!("{node}.log")));
-        let mut child = program()
-            .current_dir(root)
-            .env_remove("REDIS_PASSWORD")
-            .env_remove("NOTIFY_SOCKET")
-            .arg("start")
-            .args(arguments)
-            .args(["--port", &port, "--dir", &port])
-            .stdout(Stdio::piped())
-            .stderr(
-                File::options()
-                    .create(true)
-                    .append(true)
-                    .open(&log)
-                    .unwrap(),
-            )
-            .spawn()
-            .unwrap();
-        let out = BufReader::new(child.stdout.take().unwrap());
-        let (sender, lines) = channel();
-        std::thread::spawn(move || {
-            out.lines()
-                .map_while(Result::ok)
-                .try_for_each(|it| sender.send(it))
-        });
-        Node { child, lines, log }
+        let log_file = File::options().create(true).append(true).open(&log);
+        let process = Process::spawn(
+            program()
+                .current_dir(root)
+                .env_remove("REDIS_PASSWORD")
+                .env_remove("NOTIFY_SOCKET")
+                .arg("start")
+                .args(arguments)
+                .args(["--port", &port, "--dir", &port])
+                .stderr(log_file.unwrap()),
+        );
+        Node { process, log }
     }
 
     /// Waits until the node prints a line with these words.
-    fn says(&self, words: &str) -> String {
-        let deadline = Instant::now() + 2 * PATIENCE;
-        let next = || {
-            self.lines
-                .recv_timeout(deadline.saturating_duration_since(Instant::now()))
-        };
-        let line = std::iter::from_fn(|| next().ok()).find(|line| line.contains(words));
+    pub(crate) fn says(&self, words: &str) -> String {
+        let line = self.process.line_with(words);
         line.unwrap_or_else(|| panic!("no `{words}`\n{}", self.logged()))
+    }
+
+    /// Waits for the node to end. Returns its exit code and its log.
+    pub(crate) fn ends(mut self) -> (Option<i32>, String) {
+        (self.wait().code(), self.logged())
+    }
+
+    fn wait(&mut self) -> ExitStatus {
+        let status = self.process.ending();
+        status.unwrap_or_else(|| panic!("it still runs\n{}", self.logged()))
     }
 
     fn logged(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -164,7 +147,7 @@ fn one_node_grows_to_three_under_writes_and_loses_nothing_with_the_first() {
 
     let (_, other) = mydatastore(&["token", "--new"]);
     let mut stranger = Node::start(root, 3, &["--join", FIRST_PEER, "--token", &other]);
-    assert_eq!(stranger.child.wait().unwrap().code(), Some(2));
+    assert_eq!(stranger.wait().code(), Some(2));
     assert!(stranger.logged().contains("is not that of the cluster"));
     assert!(!root.join((PORT + 3).to_string()).exists());
 
@@ -283,7 +266,7 @@ fn the_same_command_forms_a_cluster_once_and_one_command_shrinks_it() {
     eventually(|| stray.logged().contains("move this directory aside"));
     assert_eq!(reply(40, "PING"), "");
     drop(stray);
-    assert_eq!(start(40).child.wait().unwrap().code(), Some(2));
+    assert_eq!(start(40).wait().code(), Some(2));
     fs::remove_dir_all(&dir).unwrap();
     let first = start(40);
     first.says("3 nodes, 3 copies");
@@ -371,13 +354,12 @@ fn a_node_takes_the_place_of_a_hardened_redis() {
     fs::write(root.join("redis.conf"), conf).unwrap();
     let redis = std::net::TcpListener::bind(address(70, 6379)).unwrap();
     let mut early = Node::start(root, 70, &["redis.conf"]);
-    assert_eq!(early.child.wait().unwrap().code(), Some(2), "no restart");
+    assert_eq!(early.wait().code(), Some(2), "no restart");
     drop(redis);
 
-    let node = Node::start(root, 70, &["redis.conf"]);
+    let mut node = Node::start(root, 70, &["redis.conf"]);
     node.says("1 node, 1 copy");
-    let pid = rustix::process::Pid::from_child(&node.child);
-    rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
+    node.process.signal("HUP");
     let mut client = Client::connect(PORT + 70).unwrap();
     let script = "redis.log(redis.LOG_WARNING, 'a\\nforged') return 1";
     assert_eq!(client.call(&["EVAL", script, "0"]).unwrap(), ":1");
@@ -385,13 +367,13 @@ fn a_node_takes_the_place_of_a_hardened_redis() {
         |line: String| assert_eq!(ask(70, &Vec::from_iter(line.split(' '))).0, 0, "{line}");
     for (save, load, name) in [
         ("export", "import", "dump.rdb"),
-        ("backup create", "backup restore --no-undo", "backups"),
+        ("backup create", "backup restore", "backups"),
     ] {
         let path = root.join(name).display().to_string();
         assert_eq!(client.call(&["SET", "cart", name]).unwrap(), "+OK");
         succeeds(format!("{save} {path}"));
         assert_eq!(client.call(&["SET", "cart", "later"]).unwrap(), "+OK");
-        succeeds(format!("{load} {path} --replace"));
+        succeeds(format!("{load} {path} --replace --no-undo"));
         assert_eq!(client.call(&["GET", "cart"]).unwrap(), name);
         assert!(client.call(&["FLUSHALL"]).unwrap().starts_with("-NOPERM"));
     }
@@ -418,18 +400,25 @@ fn an_edited_password_and_policy_reach_a_cluster_and_an_older_file_reverts_nothi
     let second = started(SECOND, "leaked", "allkeys-lru");
     first.says("until a third node joins");
     drop(first);
-    let _first = started(FIRST, PASSWORD, "noeviction");
+    drop(started(FIRST, "interim", "volatile-lru"));
+    let first = started(FIRST, PASSWORD, "noeviction");
     drop(second);
-    let _second = started(SECOND, "leaked", "allkeys-lru");
-    let mut client = logged_in(FIRST);
-    assert!(
-        client
-            .call(&["AUTH", "leaked"])
-            .unwrap()
-            .starts_with("-WRONGPASS")
-    );
-    let policy = client.call(&["CONFIG", "GET", "maxmemory-policy"]).unwrap();
-    assert_eq!(policy, "maxmemory-policy noeviction");
+    // The second file differs from that of this node's last start, and is outdated all the same.
+    for (password, policy) in [("leaked", "allkeys-lru"), ("interim", "volatile-lru")] {
+        let _second = started(SECOND, password, policy);
+        let mut client = logged_in(FIRST);
+        let login = client.call(&["AUTH", password]).unwrap();
+        assert!(login.starts_with("-WRONGPASS"), "{password}");
+        let policy = client.call(&["CONFIG", "GET", "maxmemory-policy"]).unwrap();
+        assert_eq!(policy, "maxmemory-policy noeviction");
+    }
+
+    // An edit replaces the limits that are in force, although its node has never had them.
+    drop(first);
+    let _first = started(FIRST, PASSWORD, "allkeys-lru");
+    let _second = started(SECOND, PASSWORD, "volatile-random\nmaxmemory 2mb");
+    let size = logged_in(SECOND).call(&["CONFIG", "GET", "maxmemory"]);
+    assert_eq!(size.unwrap(), "maxmemory 2097152");
 }
 
 #[test]
@@ -457,9 +446,19 @@ fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing()
         assert_eq!(call(&["ACL", "SETUSER", name, "off"]), "+OK");
     }
     drop(first);
-    let _first = started("user kept on\nuser edited off");
+    let first = started("user kept on\nuser edited off");
     assert_eq!(call(&["ACL", "USERS"]), "added default edited kept");
     assert_eq!(call(&["ACL", "LIST"]).matches(" off ").count(), 3);
+
+    // Neither a restart nor a node that gets the file for the first time brings a user back.
+    assert_eq!(call(&["ACL", "DELUSER", "kept"]), ":1");
+    drop(first);
+    let _first = started("user kept on\nuser edited off");
+    drop(second);
+    fs::write(root.join("old.acl"), "user kept on\nuser former on").unwrap();
+    let second = Node::start(root, 72, &["--aclfile", "old.acl"]);
+    second.says("a user that the cluster has deleted");
+    assert_eq!(call(&["ACL", "USERS"]), "added default edited");
 }
 
 #[test]
@@ -510,7 +509,7 @@ fn a_damaged_single_node_fails_digest_export_and_dbsize_and_says_why() {
     let root = tempfile::tempdir().unwrap();
     let restart = |mut node: Node| {
         drop(Client::connect(PORT + NODE).unwrap().call(&["SHUTDOWN"]));
-        assert!(node.child.wait().unwrap().success());
+        assert!(node.wait().success());
         fresh(root.path(), NODE)
     };
     let node = fresh(root.path(), NODE);
@@ -564,7 +563,7 @@ fn a_single_node_withdraws_its_report_of_damage_once_its_files_are_intact() {
     let home = root.path().join((PORT + NODE).to_string());
     let stop = |mut node: Node| {
         drop(Client::connect(PORT + NODE).unwrap().call(&["SHUTDOWN"]));
-        assert!(node.child.wait().unwrap().success());
+        assert!(node.wait().success());
     };
     let is_reported = || {
         let (_, status) = ask(NODE, &["status", "--json"]);
@@ -607,7 +606,7 @@ fn an_unused_node_joins_another_cluster_only_with_its_token() {
     };
     let own = token_of(31);
     let mut refused = Node::start(root, 31, &["--join", &peer, "--token", &own]);
-    assert_eq!(refused.child.wait().unwrap().code(), Some(2));
+    assert_eq!(refused.wait().code(), Some(2));
     assert_eq!(token_of(31), own);
     let second = Node::start(root, 31, &["--join", &peer, "--token", &token_of(30)]);
     second.says("until a third node joins");
@@ -625,7 +624,7 @@ fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
         );
         node.says("redis://");
         if cfg!(target_os = "linux") {
-            let shown = fs::read_to_string(format!("/proc/{}/cmdline", node.child.id())).unwrap();
+            let shown = fs::read_to_string(format!("/proc/{}/cmdline", node.process.id())).unwrap();
             assert!(shown.contains("--requirepass\0***********\0"), "{shown}");
         }
         (node, logged_in(NODE))
@@ -708,7 +707,7 @@ fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
     // empty cluster.
     client.call(&["SET", "k", "last"]).unwrap();
     drop((client.call(&["SHUTDOWN"]), client, cluster_port));
-    node.child.wait().unwrap();
+    node.wait();
     fs::remove_dir_all(root.path().join((PORT + NODE).to_string())).unwrap();
     let (_node, mut client) = start();
     await_words("list b --json", "\"sequence\": 2");

@@ -82,6 +82,12 @@ fn files_go_in_and_out(lab: &Lab, directory: &str) {
     expect(
         lab,
         &format!("import {directory}/out.rdb --replace"),
+        2,
+        "Add --no-undo",
+    );
+    expect(
+        lab,
+        &format!("import {directory}/out.rdb --replace --no-undo"),
         0,
         "2 keys",
     );
@@ -278,7 +284,7 @@ fn restricted_users_are_refused(lab: &Lab, directory: &str) {
     let mut client = Client::connect(lab.resp_port(1)).unwrap();
     let restricted = client.call(&["ACL", "SETUSER", "default", "resetkeys", "~app:*"]);
     assert_eq!(restricted.unwrap(), "+OK");
-    let import = format!("import {directory}/in.jsonl --replace");
+    let import = format!("import {directory}/in.jsonl --replace --no-undo");
     expect(lab, &import, 2, "an import needs a user with all");
     let (status, _) = lab.http(1, "POST", "/v1/records/scan?partition=0", b"");
     assert_eq!(status, 403);

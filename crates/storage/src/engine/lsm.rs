@@ -62,7 +62,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lsm_tree::{Error as LsmError, SeqNo};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 
 pub use self::compaction::CompactionStep;
 use self::compaction::{Compactor, Control};
@@ -94,7 +94,7 @@ const BLOBS_DIRECTORY: &str = "blobs";
 /// See the module.
 pub struct LsmEngine {
     /// `None` once closed. Calls hold the read side while they run.
-    open: Arc<RwLock<Option<Open>>>,
+    open: Arc<RecursiveRwLock<Option<Open>>>,
     health: Arc<Health>,
     control: Arc<Control>,
     probes: Probes,
@@ -139,7 +139,7 @@ impl LsmEngine {
             _database: database,
         };
         Ok(LsmEngine {
-            open: Arc::new(RwLock::new(Some(open))),
+            open: Arc::new(RecursiveRwLock::new(Some(open))),
             health,
             control: Arc::default(),
             probes: Probes::default(),
@@ -154,7 +154,7 @@ impl LsmEngine {
 
     /// Only one may work at a time.
     fn compactor(&self) -> Result<Compactor, EngineError> {
-        let open = self.open.read_recursive();
+        let open = self.open.read();
         let tree = &open.as_ref().ok_or_else(EngineError::closed)?.tree;
         Ok(Compactor::new(Arc::clone(tree), Arc::clone(&self.control)))
     }
@@ -455,13 +455,13 @@ impl Drop for LsmEngine {
 
 /// Runs one call on the open database; a panic within lsm-tree becomes an error.
 fn call<T>(
-    open: &RwLock<Option<Open>>,
+    open: &RecursiveRwLock<Option<Open>>,
     health: &Health,
     operation: impl FnOnce(&Open) -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
     health.check_usable()?;
     // Recursive, for a run may be read from this very engine while it is ingested.
-    let open = open.read_recursive();
+    let open = open.read();
     let open = open.as_ref().ok_or_else(EngineError::closed)?;
     unwound_read(|| operation(open))
 }

@@ -420,12 +420,17 @@ struct Model {
     fresh: BTreeMap<NodeId, BTreeSet<u64>>,
     /// Synced and not delivered.
     owed: BTreeMap<NodeId, BTreeSet<u64>>,
+    /// A loss of power can bring these back, also behind those of a later process.
+    delivered: BTreeSet<u64>,
 }
 
 impl Model {
     fn check(&self, store: &mut HintStore, target: NodeId) {
         let found = drain(store, target, 500, 0);
-        assert!(found.is_sorted(), "{found:?} is out of order");
+        let new = found
+            .iter()
+            .filter(|number| !self.delivered.contains(number));
+        assert!(new.is_sorted(), "{found:?} is out of order");
         let found: BTreeSet<u64> = found.into_iter().collect();
         let known = self.known.get(&target).cloned().unwrap_or_default();
         assert!(
@@ -468,6 +473,7 @@ proptest! {
                             let number = record.version.hlc.0;
                             model.fresh.entry(target).or_default().remove(&number);
                             model.owed.entry(target).or_default().remove(&number);
+                            model.delivered.insert(number);
                         }
                         store.delivered(target, batch.token);
                     }

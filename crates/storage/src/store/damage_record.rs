@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
-use bytes::{Buf, BufMut};
+use bytes::BufMut;
 use mds_disk::cell::DurableCell;
 use mds_disk::datadir::DAMAGE_RECORD;
 use mds_disk::{Disk, remove_durably};
@@ -76,8 +76,10 @@ impl DamageRecord {
 
 fn read_partitions(disk: &dyn Disk) -> Option<BTreeSet<PartitionId>> {
     let bytes = DurableCell::new(DAMAGE_RECORD).read(disk).ok()??;
-    let numbers = bytes.strip_prefix(&[FORMAT_1])?.chunks_exact(2);
-    let partitions = numbers.map(|mut number| PartitionId(number.get_u16_le()));
+    let (numbers, _) = bytes.strip_prefix(&[FORMAT_1])?.as_chunks();
+    let partitions = numbers
+        .iter()
+        .map(|number| PartitionId(u16::from_le_bytes(*number)));
     Some(partitions.collect())
 }
 

@@ -60,12 +60,12 @@ impl Manifest {
         let mut rest = &bytes[..];
         let oldest_segment = rest.try_get_u64_le().ok()?;
         let run = |mut entry: &[u8]| (Epoch(entry.get_u64_le()), entry.get_u64_le());
-        let runs = rest.chunks_exact(16);
-        let mut tail = runs.remainder().strip_prefix(&[MARK_FORMAT_1]);
+        let (runs, remainder) = rest.as_chunks::<16>();
+        let mut tail = remainder.strip_prefix(&[MARK_FORMAT_1]);
         let mark = tail.as_mut().and_then(Mark::take);
         Some(Manifest {
             oldest_segment,
-            runs: runs.map(run).collect(),
+            runs: runs.iter().map(|bytes| run(bytes)).collect(),
             mark,
             allows_compression: mark.is_some() && tail == Some(&[ALLOWS_COMPRESSION]),
         })

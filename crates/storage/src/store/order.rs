@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mds_protocol::sequence::{Acceptor, Batch, BatchId};
+use mds_protocol::sequence::{Acceptor, Batch, BatchId, Header};
 use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
 use mds_types::slot::{partition_of_slot, slot_of};
 use mds_types::{Epoch, Hlc, Record, Version, planted};
@@ -42,13 +42,44 @@ pub struct DatabaseState {
     pub top: Hlc,
 }
 
+/// What a database was after one of its batches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MergedState {
+    id: BatchId,
+    /// The records of later batches have greater timestamps.
+    pub top: Hlc,
+    /// See [`Header::flushed_after`].
+    pub flushed: Hlc,
+    /// See [`Header::legacy_stamp`].
+    pub legacy_stamp: Hlc,
+    /// See [`Header::keys`].
+    pub keys: Option<u64>,
+    /// See [`Header::has_indexes`].
+    pub has_indexes: bool,
+    is_loading: bool,
+}
+
+impl MergedState {
+    fn after(header: &Header) -> MergedState {
+        MergedState {
+            id: header.id,
+            top: header.top,
+            flushed: header.flushed_after(),
+            legacy_stamp: header.legacy_stamp,
+            keys: header.keys,
+            has_indexes: header.has_indexes,
+            is_loading: header.is_loading,
+        }
+    }
+}
+
 /// What the store knows of the order of its batches, by slot.
 #[derive(Default)]
 pub(super) struct Order {
     /// Every write of a database is in a batch, also where this replica has seen none.
     expects_batches: bool,
-    /// The greatest timestamp of the last merged batch.
-    merged: BTreeMap<u16, Hlc>,
+    /// The state after the last merged batch.
+    merged: BTreeMap<u16, MergedState>,
     /// The greatest timestamp of the copied records that came in without a check.
     unchecked: BTreeMap<u16, Hlc>,
     /// The first epoch of the learned batches that are merged and not synced.
@@ -57,7 +88,7 @@ pub(super) struct Order {
 
 impl Order {
     pub(super) fn note_merged(&mut self, slot: u16, batch: &Batch) {
-        self.merged.insert(slot, batch.header().top);
+        self.merged.insert(slot, MergedState::after(batch.header()));
     }
 
     pub(super) fn note_unchecked(&mut self, slot: u16, stamp: Hlc) {
@@ -89,7 +120,7 @@ impl Order {
         };
         // The pending batch may lose to another, but only to one of a higher ballot.
         let before_ballot = Hlc(pending.id().origin.hlc.0.saturating_sub(1));
-        before_ballot.max(self.merged.get(&slot).copied().unwrap_or_default())
+        before_ballot.max(self.merged.get(&slot).map_or(Hlc(0), |state| state.top))
     }
 }
 
@@ -215,6 +246,22 @@ impl Store {
 }
 
 impl StoreReader {
+    /// The state after the last merged batch of a database, if the store has all records of that
+    /// state which later batches have not replaced.
+    pub fn merged_state(&self, database: u8) -> Option<MergedState> {
+        let slot = slot_of_database(database);
+        if !self.is_complete(slot) {
+            return None;
+        }
+        let tables = self.shared.tables.read();
+        let acceptor = tables.acceptors.get(&slot)?;
+        let state = match acceptor.pending() {
+            Some(_) => *tables.order.merged.get(&slot)?,
+            None => MergedState::after(acceptor.last().header()),
+        };
+        (state.id == acceptor.applied() && !state.is_loading).then_some(state)
+    }
+
     /// What this replica holds of each database that it has anything of. It reads only memory.
     pub fn databases(&self) -> Vec<DatabaseState> {
         let is_intact = self.damaged_partitions().is_none();

@@ -17,24 +17,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_types::{Census, PartitionId, Record};
+use mds_types::{PartitionId, Record};
 
 use super::{StoreError, StoreReader};
 use crate::engine::{Engine, EngineError, EnginePage, Visitor};
-use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range, user_key};
+use crate::keys::{Keyspace, engine_range, user_key};
 use crate::stored;
 use crate::table::Entry;
 
 /// Bytes of records that [`StoreReader::scan`] reads at a time.
 const SCAN_STEP_BYTES: usize = 64 * 1024 * 1024;
-
-/// Records of the tables, and of the engine, that [`StoreReader::count_live`] looks at in one step.
-/// More take more memory (about 100 bytes each, without values) and longer locks.
-const COUNT_STEP_RECORDS: usize = 4096;
-
-/// Bytes that a step of [`StoreReader::count_live`] reads from the engine, one record more at most.
-/// It bounds how long a step keeps the engine from being closed.
-const COUNT_STEP_BYTES: usize = 64 * 1024 * 1024;
 
 /// [`Engine::visit`], or a method like it.
 type Visit = fn(&dyn Engine, &[u8], &[u8], Visitor<'_>) -> Result<bool, EngineError>;
@@ -260,107 +252,6 @@ impl StoreReader {
         }
         records.truncate(limit);
         Ok(records)
-    }
-
-    /// The number of keys of a partition with a value that is visible at `wall_ms`, milliseconds
-    /// since 1970: not deleted, not expired. Reads the whole partition, one value at a time, and
-    /// holds no locks for longer than a bounded step.
-    ///
-    /// Not a snapshot: what is written meanwhile may count or not.
-    ///
-    /// # Errors
-    /// As [`StoreReader::get`].
-    pub fn count_live(&self, partition: PartitionId, wall_ms: u64) -> Result<u64, StoreError> {
-        Ok(self.census(partition, &[], wall_ms, &|_| false)?.keys)
-    }
-
-    /// Counts those of them that begin with `prefix` and are not hidden, and how many may expire.
-    /// `is_hidden` may be shown a record without its value.
-    ///
-    /// # Errors
-    /// As [`StoreReader::get`].
-    pub fn census(
-        &self,
-        partition: PartitionId,
-        prefix: &[u8],
-        wall_ms: u64,
-        is_hidden: &dyn Fn(&Record) -> bool,
-    ) -> Result<Census, StoreError> {
-        let is_meant = |record: &Record| record.key.starts_with(prefix) && !is_hidden(record);
-        let mut census = Census::default();
-        // No key that begins with it comes before what is one byte shorter.
-        let front = prefix.split_last().map(|(_, front)| front);
-        let mut after = front.map(Bytes::copy_from_slice);
-        loop {
-            let (counted, end) =
-                self.count_step(partition, after.as_deref(), &is_meant, wall_ms)?;
-            census.add(counted);
-            match end {
-                Some(end) if end[..] <= *prefix || end.starts_with(prefix) => after = Some(end),
-                _ => return Ok(census),
-            }
-        }
-    }
-
-    /// Counts a part of the keys behind `after`; the key up to which it counted, unless that was
-    /// the partition's end.
-    fn count_step(
-        &self,
-        partition: PartitionId,
-        after: Option<&[u8]>,
-        is_meant: &dyn Fn(&Record) -> bool,
-        wall_ms: u64,
-    ) -> Result<(Census, Option<Bytes>), StoreError> {
-        self.shared.check_sound()?;
-        let tables = self.table_part(partition, after, COUNT_STEP_RECORDS, usize::MAX);
-        let (from, to) = range_up_to(partition, after, tables.horizon.as_deref());
-        let mut census = Census::default();
-        let mut count = |record: &Record| {
-            if is_meant(record) && record.is_visible_key(wall_ms) {
-                census.count(wall_ms, record.expires_at_ms);
-            }
-        };
-        let mut seen = 0;
-        let mut bytes = 0;
-        let mut last = Bytes::new();
-        let mut damage = None;
-        let engine = self.shared.readable_engine()?;
-        let engine_has_more = engine.visit(&from, &to, &mut |key, value| {
-            let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
-            seen += 1;
-            bytes += key.len() + stored::plain_len(&value);
-            if !tables.newest.contains_key(key) {
-                match self.shared.decode_header(key, value) {
-                    Ok(record) => count(&record),
-                    Err(error) => damage = Some(error),
-                }
-            }
-            let goes_on = seen < COUNT_STEP_RECORDS && bytes < COUNT_STEP_BYTES;
-            if !goes_on {
-                last = Bytes::copy_from_slice(key);
-            }
-            goes_on && damage.is_none()
-        });
-        let engine_has_more = self
-            .shared
-            .noting_damage(Some(partition), engine_has_more)?;
-        if let Some(damage) = damage {
-            return Err(damage);
-        }
-        let end = if engine_has_more {
-            Some(last)
-        } else {
-            tables.horizon
-        };
-        for (key, entry) in &tables.newest {
-            if end.as_ref().is_some_and(|end| key > end) {
-                break;
-            }
-            if !entry.gone {
-                count(&self.shared.decode(entry)?);
-            }
-        }
-        Ok((census, end))
     }
 
     /// Of the tables the first entries behind `after`: up to `limit`, and no further than the one

@@ -307,7 +307,6 @@ impl Store {
         let tables = &mut *self.shared.tables.write();
         tables.order.note_merged(slot, batch);
         tables.acceptors.insert(slot, next);
-        tables.summary.note_batch(slot, &tables.acceptors);
         Ok((batch.clone(), outcomes))
     }
 

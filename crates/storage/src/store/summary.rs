@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_protocol::sequence::Acceptor;
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::database::slot_of_database;
 use mds_types::{Body, Epoch, Hlc, Kind, PartitionId, Record};
 
 use super::judge::{Accepted, Beneath, What};
@@ -113,8 +113,6 @@ pub(super) struct Summary {
     /// By segment.
     changes: BTreeMap<u64, Changes>,
     ingested: ingested::IngestedKeys,
-    /// For each database, whether its last merged batch had the number of keys of the totals.
-    agreements: [Result<bool, NoTotals>; DATABASE_COUNT as usize],
 }
 
 /// The last flush of a database that this replica knows to be committed.
@@ -172,14 +170,6 @@ impl Summary {
         changes.tallies.doubt(Group::of(partition, key));
     }
 
-    /// The acceptor of `slot` has merged its last batch.
-    pub(super) fn note_batch(&mut self, slot: u16, acceptors: &Acceptors) {
-        if let Some(database) = (0..DATABASE_COUNT).find(|number| slot_of_database(*number) == slot)
-        {
-            self.agreements[usize::from(database)] = self.agrees_with_batch(database, acceptors);
-        }
-    }
-
     /// The memory of the changes of a segment, roughly.
     pub(super) fn bytes_of(&self, segment: u64) -> usize {
         self.changes
@@ -190,15 +180,6 @@ impl Summary {
     /// The memtable of a segment is flushed. Dropping the result takes long.
     pub(super) fn take_flushed(&mut self, segment: u64) -> impl Sized + use<> {
         self.changes.remove(&segment)
-    }
-
-    fn agrees_with_batch(&self, database: u8, acceptors: &Acceptors) -> Result<bool, NoTotals> {
-        let acceptor = acceptors.get(&slot_of_database(database));
-        let Some(acceptor) = acceptor.filter(|acceptor| acceptor.pending().is_none()) else {
-            return self.agreements[usize::from(database)];
-        };
-        let totals = self.totals(Group::of_database(database), acceptors)?;
-        Ok(acceptor.last().header().keys == Some(totals.keys))
     }
 
     /// The changes that the checkpoint does not include.
@@ -252,13 +233,17 @@ impl StoreReader {
             .collect()
     }
 
-    /// Whether the last merged batch of a database has the same number of keys as its totals.
+    /// The totals of a database, if `last_flush` is the last one that this replica knows.
     ///
     /// # Errors
     /// As [`StoreReader::totals`].
-    pub fn agrees_with_batch(&self, database: u8) -> Result<bool, NoTotals> {
+    pub fn totals_since(&self, database: u8, last_flush: Hlc) -> Result<Totals, NoTotals> {
         let tables = self.shared.tables.read();
-        (tables.summary).agrees_with_batch(database, &tables.acceptors)
+        let group = Group::of_database(database);
+        if flushed(&tables.acceptors, group) != last_flush {
+            return Err(NoTotals::Uncounted);
+        }
+        tables.summary.totals(group, &tables.acceptors)
     }
 
     /// What the removal of a current record replaces. `header` is that record as a tombstone.

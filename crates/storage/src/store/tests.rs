@@ -106,6 +106,16 @@ fn merge(store: &mut Store, key: &str, hlc: u64) {
     );
 }
 
+/// The keys of a partition that are visible at `wall_ms`, from a read of all its records.
+fn count_live(
+    reader: &StoreReader,
+    partition: PartitionId,
+    wall_ms: u64,
+) -> Result<u64, StoreError> {
+    let usage = reader.read_usage(partition, wall_ms, &crate::pace::Unpaced, |_| {})?;
+    Ok(usage.values().map(|usage| usage.census.keys).sum())
+}
+
 fn hlc_of(reader: &StoreReader, key: &str) -> Option<u64> {
     let record = reader.get(key.as_bytes()).unwrap()?;
     assert_eq!(record.key, key);

@@ -76,7 +76,8 @@ impl Tracking {
     }
 
     fn decode(bytes: &[u8]) -> Option<Tracking> {
-        let rows = bytes.strip_prefix(&[FORMAT])?.chunks_exact(24);
+        let (rows, _) = bytes.strip_prefix(&[FORMAT])?.as_chunks::<24>();
+        let rows = rows.iter().map(|row| &row[..]);
         let mut rows = rows.map(|mut row| [(); 3].map(|()| row.get_u64_le()));
         let [kept_after, until, life] = rows.next()?;
         let ended = rows.map(|[id, segment, greatest]| Life {

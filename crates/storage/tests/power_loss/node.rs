@@ -155,7 +155,6 @@ impl Node {
     pub(crate) fn begin_conversion(&mut self) -> Outcome {
         self.begin(Step::Flush);
         self.run_flusher()?;
-        self.begin(Step::Conversion);
         self.store.allow_compression();
         self.store.flusher().work()?;
         Ok(())

@@ -8,12 +8,14 @@
 //! 1. A replica with the ID of a link gets a copy only on evidence that the cluster has what that
 //!    link has sent. That is the history of the link's node. Any other node may also rely on a
 //!    witness: a process that has run since the link began, and so has not been set back.
-//! 2. It gets none if it has followed this cluster before a load replaced a database. A majority
-//!    of the nodes has recorded that load, so a node [learns](History::learn) from a majority
-//!    before it decides.
+//! 2. It gets none if it has followed this cluster before a load replaced a database. Raft decides
+//!    that. A history has the last replacement only so that Raft gets it, also after an upgrade.
+
 //! 3. A node's offsets ascend over all its links, and are in its history before they are sent. So a
 //!    crash never looks like an older copy of the directory.
 //! 4. Any other ID gets a copy. `REPLICAOF NO ONE` draws such an ID, and is the user's consent.
+//! 5. A server without an ID may have restarted from an AOF. It gets a copy only if it is empty, or
+//!    if Raft has a link to its address, for which invariant 2 holds too.
 
 use bytes::{Buf, BufMut};
 use mds_types::{ClusterId, Epoch, NodeId};
@@ -58,9 +60,10 @@ impl Origin {
         format!("{ID_PREFIX}{cluster:08x}{node:08x}{epoch:010x}{random_digits:.6}")
     }
 
-    /// Whether a replication ID is that of a link of this cluster.
-    pub fn shares_cluster_with(self, replication_id: &str) -> bool {
-        Origin::parse(replication_id).is_some_and(|former| former.cluster == self.cluster)
+    /// The epoch in which the link with this ID began, if it is one of this cluster.
+    pub fn epoch_of(self, replication_id: &str) -> Option<Epoch> {
+        let former = Origin::parse(replication_id)?;
+        (former.cluster == self.cluster).then_some(Epoch(former.epoch))
     }
 
     fn parse(replication_id: &str) -> Option<Origin> {
@@ -96,6 +99,9 @@ pub enum Divergence {
          tell whether the cluster is still as recent"
     )]
     NoWitness,
+    /// It names no stream, and does not say that it is empty.
+    #[error("it is not known to be empty, and this cluster has never had a replica at its address")]
+    Unknown,
 }
 
 /// The stream that a replica has followed so far.
@@ -135,13 +141,17 @@ impl History {
         let covers = |sent: &Sent| sent.link == link && followed.offset <= sent.offset_max;
         if former.cluster != here.cluster {
             Some(Divergence::OtherCluster)
-        } else if former.cluster == self.replaced_cluster && former.epoch < self.replaced_epoch {
-            Some(Divergence::Replaced)
         } else if former.node == here.node {
             (!self.links.iter().any(covers)).then_some(Divergence::RolledBack)
         } else {
             (!followed.has_witness).then_some(Divergence::NoWitness)
         }
+    }
+
+    /// The last epoch of the latest replacement that the node has seen in this cluster, or 0.
+    pub fn last_replacement(self, here: Origin) -> Epoch {
+        let epoch = (self.replaced_cluster == here.cluster).then_some(self.replaced_epoch);
+        Epoch(epoch.unwrap_or(0))
     }
 
     /// The lowest offset at which a new link may begin.
@@ -155,17 +165,6 @@ impl History {
         let link = link_number(replication_id);
         if let Some(index) = self.links.iter().position(|sent| Some(sent.link) == link) {
             self.links[..=index].rotate_right(1);
-        }
-    }
-
-    /// Adopts the replacement that another node has recorded, if that is later.
-    pub fn learn(&mut self, here: Origin, other: History) {
-        let epoch_of = |history: History| {
-            (history.replaced_cluster == here.cluster).then_some(history.replaced_epoch)
-        };
-        if epoch_of(other) > epoch_of(*self) {
-            self.replaced_cluster = other.replaced_cluster;
-            self.replaced_epoch = other.replaced_epoch;
         }
     }
 
@@ -260,12 +259,10 @@ mod tests {
     fn only_a_replica_that_may_have_other_data_is_refused() {
         let mut history = History::default();
         history.before_sending(&id_of(origin(1, 1, 5), "f"), 1_000);
-        history.on_replacement(origin(1, 1, 5));
         for (former, offset, expected) in [
             (origin(1, 1, 5), 1_000, None),
             (origin(1, 2, 5), 9_000, None),
             (origin(2, 1, 5), 1_000, Some(Divergence::OtherCluster)),
-            (origin(1, 2, 4), 1_000, Some(Divergence::Replaced)),
             (
                 origin(1, 1, 5),
                 history.next_offset(),
@@ -324,19 +321,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_learns_of_a_replacement_in_its_own_cluster() {
-        let id = id_of(origin(1, 2, 5), "f");
+    fn epochs_of_another_cluster_mean_nothing() {
         let mut history = History::default();
-        for (cluster, epoch, expected) in [
-            (2, 7, None),
-            (1, 7, Some(Divergence::Replaced)),
-            (1, 3, Some(Divergence::Replaced)),
-        ] {
-            let mut other = History::default();
-            other.on_replacement(origin(cluster, 3, epoch));
-            history.learn(origin(1, 1, 9), other);
-            assert_eq!(judge(history, &id, 1_000, true), expected);
-        }
+        history.on_replacement(origin(1, 1, 7));
+        let stored = History::decode(&history.encode()).unwrap();
+        assert_eq!(stored.last_replacement(origin(1, 2, 9)), Epoch(7));
+        assert_eq!(stored.last_replacement(origin(2, 1, 9)), Epoch(0));
+        let id = id_of(origin(1, 2, 5), "f");
+        assert_eq!(origin(1, 1, 9).epoch_of(&id), Some(Epoch(5)));
+        assert_eq!(origin(2, 1, 9).epoch_of(&id), None);
     }
 
     #[test]

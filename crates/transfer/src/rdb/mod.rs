@@ -20,7 +20,7 @@ pub(crate) use mds_commands::rdb::{put_length, put_string};
 pub(crate) use read::{read, read_dump, version_of_dump};
 pub use streamed::{Layout, Streamed};
 pub(crate) use write::DumpWriter;
-pub use write::{Dialect, Writer};
+pub use write::{Dialect, Writer, is_export};
 
 /// The opcodes.
 pub(crate) mod code {

@@ -177,6 +177,20 @@ impl Value {
     }
 }
 
+/// The auxiliary field that follows the header of each file that is written here.
+const EXPORT_MARK: &[u8] = b"\xfa\x07made-by\x0bmydatastore";
+
+/// Whether a file was written by a [`Writer`], and not by Redis.
+///
+/// # Errors
+/// Those of the file.
+pub fn is_export(file: impl std::io::Read) -> std::io::Result<bool> {
+    let length = header(BASIC_VERSION).len() + EXPORT_MARK.len();
+    let mut start = Vec::new();
+    std::io::Read::read_to_end(&mut file.take(length as u64), &mut start)?;
+    Ok(start.ends_with(EXPORT_MARK))
+}
+
 /// Writes an RDB file.
 pub struct Writer<F> {
     out: Output<F>,
@@ -193,6 +207,7 @@ impl<F: Destination> Writer<F> {
     pub fn new(file: F, dialect: Dialect) -> Writer<F> {
         let mut out = Output::new(file);
         out.buffer.extend(header(BASIC_VERSION).bytes());
+        out.buffer.extend(EXPORT_MARK);
         Writer {
             out,
             dialect,

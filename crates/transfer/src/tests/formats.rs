@@ -263,6 +263,14 @@ fn bad_files_are_told_why() {
             "not in seconds",
         ),
         (b"key,value", "not an RDB file"),
+        (b"// a note\n{}", "line 1: each line must be one object"),
+        (b"# a note\n{}", "no comments or headers"),
+        (b"\nRedis keys\n{}", "line 2: each line must be one object"),
+        (b"Redis keys\n{}", "Redis keys"),
+        (
+            b"{\"key\":\"a\",\"value\":1}\r{\"key\":\"b\",\"value\":2}\r",
+            "line 1: trailing characters at column 23: it has a carriage return",
+        ),
         (b"REDIS0010\xff\0\0\0\0\0\0\0\0x", "other data follows"),
         (b"[{\"key\":\"k\"}]", "line 1: each line must be one object"),
         (

@@ -25,6 +25,10 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
+    - description: The Secret with the generated password of the user default
+      jsonPath: .status.passwordSecretName
+      name: Password
+      type: string
     - description: The current action, the reason for waiting, or the error
       jsonPath: .status.conditions[?(@.type=="Ready")].message
       name: Status
@@ -183,6 +187,13 @@ spec:
                 description: 'When the write-ahead log is synced to disk: `always`, `interval:MS` or `os`.'
                 pattern: ^(always|os|interval:[0-9]{1,5})$
                 type: string
+              generatePassword:
+                description: |-
+                  Whether the user `default` gets a generated password, in the Secret `NAME-default-password`.
+                  Defaults to true for a new cluster, and leaves an existing one as it is. With false, clients
+                  need no password. Has no effect if `users` lists `default`.
+                nullable: true
+                type: boolean
               image:
                 description: Container image of the database, including its tag.
                 minLength: 1
@@ -720,6 +731,10 @@ spec:
                 description: The generation of the resource that this status describes.
                 format: int64
                 type: integer
+              passwordSecretName:
+                description: The Secret whose entry `password` has the generated password of the user `default`.
+                nullable: true
+                type: string
               readyReplicas:
                 default: 0
                 description: Number of ready pods.

@@ -1,7 +1,7 @@
 //! The options of presets that cannot be combined, each with its reason.
 
 /// The options that choose something which a drawn configuration or a layout of regions decides.
-const OF_THE_CLUSTER: &[&str] = &["steady", "auto", "operator", "nodes"];
+const OF_THE_CLUSTER: &[&str] = &["steady", "auto", "operator", "nodes", "zones"];
 
 /// The presets that draw their own cluster.
 const DRAWING: &[&str] = &["drawn", "progress", "regions", "region-cut"];

@@ -80,6 +80,8 @@ pub struct Settings {
     pub swarm: Option<Swarm>,
     /// Nodes of the cluster. None: three, or five in a share of the runs.
     pub nodes: Option<usize>,
+    /// The nodes are dealt over this many zones. None: they have no zones.
+    pub zones: Option<usize>,
     /// Clients that work at a time.
     pub clients: usize,
     /// How clients share the keys. None: as anybody likes, or one writer per key in a share of the
@@ -250,6 +252,7 @@ impl Default for Settings {
         Settings {
             swarm: None,
             nodes: None,
+            zones: None,
             clients: 5,
             workload: None,
             faults_ns: 12 * SECOND_NS,
@@ -406,6 +409,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
         world.env.line(|| format!("features: {features}"));
     }
     world.env.features = features;
+    world.env.network.sites.zones = settings.zones;
     world.env.scrubs = random.part("scrubs", 0).below(UNSCRUBBED_ONE_IN) != 0;
     world.env.has_small_backlogs = random.part("backlogs", 0).below(2) == 0;
     let mut sizes = random.part("copies", 0);

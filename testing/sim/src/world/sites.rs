@@ -12,6 +12,8 @@ pub(crate) struct Sites {
     pub(crate) of_nodes: Vec<usize>,
     /// The `region` of the nodes at each site. At sites beyond the end they have none.
     pub(crate) regions: Vec<String>,
+    /// The nodes are dealt over this many zones, which are not apart.
+    pub(crate) zones: Option<usize>,
     /// The sites of clients. Any other client is next to whichever node it asks.
     pub(crate) of_clients: BTreeMap<usize, usize>,
     one_way_ns: BTreeMap<(usize, usize), u64>,
@@ -35,6 +37,12 @@ impl Sites {
     pub(crate) fn region_of(&self, node: usize) -> String {
         let region = self.regions.get(self.of_node(node));
         region.cloned().unwrap_or_default()
+    }
+
+    /// The `zone` of a node. Empty if it has none.
+    pub(crate) fn zone_of(&self, node: usize) -> String {
+        let zone = self.zones.map(|zones| format!("zone-{}", node % zones + 1));
+        zone.unwrap_or_default()
     }
 
     fn to_node_ns(&self, site: usize, node: usize) -> u64 {

@@ -52,8 +52,13 @@ impl Trace {
         self.events += 1;
         let length = bytes.len() as u64;
         let mut head = [0; HEAD_BYTES];
-        for (part, number) in head.chunks_exact_mut(8).zip([at_ns, place, length]) {
-            part.copy_from_slice(&number.to_le_bytes());
+        for (part, number) in head
+            .as_chunks_mut::<8>()
+            .0
+            .iter_mut()
+            .zip([at_ns, place, length])
+        {
+            *part = number.to_le_bytes();
         }
         for part in [&head, kind.as_bytes(), bytes] {
             self.hash = xxh3_64_with_seed(part, self.hash);

@@ -29,3 +29,18 @@ fn the_cluster_recovers_from_the_loss_of_a_region() {
         &expected,
     );
 }
+
+#[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
+fn a_lost_zone_is_replaced_in_one_change() {
+    for (nodes, seeds) in [(9, &[1, 2][..]), (30, &[3])] {
+        let settings = Settings {
+            nodes: Some(nodes),
+            zones: Some(3),
+            is_auto: Some(false),
+            ..Settings::default()
+        };
+        let settings = settings.only_destroying(Destroyed::Zone);
+        check(&settings, seeds, &["destroyed zone replaced"]);
+    }
+}

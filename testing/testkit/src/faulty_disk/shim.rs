@@ -54,6 +54,7 @@ const SIGKILL: c_int = 9;
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
 const O_CREAT: c_int = 0o100;
+const O_TMPFILE_BIT: c_int = 0o20_000_000;
 const FALLOC_FL_KEEP_SIZE_OR_0: c_int = 1;
 const RTLD_NEXT: *mut c_void = -1isize as *mut c_void;
 const PROT_READ_WRITE: c_int = 3;
@@ -203,7 +204,7 @@ fn kill_if_due(numbers: &[AtomicU64; PLACES]) {
         return;
     }
     let count_down = |calls: u64| calls.checked_sub(1);
-    if numbers[CALLS_UNTIL_KILL].fetch_update(SeqCst, SeqCst, count_down) == Ok(1) {
+    if numbers[CALLS_UNTIL_KILL].try_update(SeqCst, SeqCst, count_down) == Ok(1) {
         let thread = std::fs::read_to_string("/proc/thread-self/comm").unwrap_or_default();
         let _ = std::io::stderr().write_all(format!("killed in {thread}").as_bytes());
         raise(SIGKILL);
@@ -216,7 +217,7 @@ fn take_room(numbers: &[AtomicU64; PLACES], wanted: usize) -> Option<usize> {
     let wanted = wanted as u64;
     let take = |room: u64| (room != ENDLESS).then(|| room - room.min(wanted));
     let room = numbers[ROOM]
-        .fetch_update(SeqCst, SeqCst, take)
+        .try_update(SeqCst, SeqCst, take)
         .unwrap_or(ENDLESS);
     if room == 0 && wanted > 0 {
         numbers[WRITES_REFUSED].fetch_add(1, SeqCst);
@@ -309,16 +310,17 @@ fn refuses_read(fd: c_int, bytes: usize, at: Option<i64>) -> bool {
 }
 
 // SAFETY of all functions below: they take what the C library's functions of the same names take,
-// and hand it on. (`open` is variadic in C; on the platforms concerned its third argument comes
-// like any other.)
+// and hand it on. `open` has a third argument only if it may create a file.
 
 macro_rules! interpose_open {
     ($($name:ident, $text:literal;)*) => {$(
         #[unsafe(no_mangle)]
-        pub unsafe extern "C" fn $name(path: *const c_char, flags: c_int, mode: u32) -> c_int {
+        pub unsafe extern "C" fn $name(path: *const c_char, flags: c_int, mut rest: ...) -> c_int {
             if flags & O_CREAT != 0 && refuses_creation(path) {
                 return -1;
             }
+            let has_mode = flags & (O_CREAT | O_TMPFILE_BIT) != 0;
+            let mode: u32 = if has_mode { unsafe { rest.next_arg() } } else { 0 };
             let real = real!($text, fn(*const c_char, c_int, u32) -> c_int);
             unsafe { real(path, flags, mode) }
         }

@@ -1,19 +1,18 @@
 //! The running nodes of a released program, which the makers fill, kill and pack.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::content::{COUNT, content};
 use super::types::Key;
 use super::{NODES, PACK, data, pack, tell, told, unpack};
 use crate::client::Client;
+use crate::process::{Process, holds_within, http, metric_in};
 
-/// Nothing that a healthy machine does takes this long.
+/// Some steps wait for hundreds of epochs.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Raft takes a snapshot after 512 entries, and an epoch is one.
@@ -59,7 +58,7 @@ pub(super) struct Lab {
     single_port: u16,
     password: Option<&'static str>,
     /// The supervisor, or the only node.
-    process: Child,
+    process: Process,
 }
 
 impl Lab {
@@ -72,7 +71,7 @@ impl Lab {
             setup: setup.clone(),
             single_port: 6_101 + setup.offset,
             password: None,
-            process: command.stdout(Stdio::null()).spawn().unwrap(),
+            process: Process::spawn(&mut command),
         };
         lab.wait_until_ready();
         lab
@@ -90,7 +89,7 @@ impl Lab {
             setup: setup.clone(),
             single_port,
             password: Some(password),
-            process: command.stdout(Stdio::null()).spawn().unwrap(),
+            process: Process::spawn(&mut command),
         };
         lab.wait_until_ready();
         wait_until("the password is stored", || {
@@ -107,16 +106,13 @@ impl Lab {
 
     fn wait_until_ready(&self) {
         wait_until("all nodes are ready", || {
-            self.nodes()
-                .all(|node| self.get(node, "/ready").starts_with("HTTP/1.1 200"))
+            self.nodes().all(|node| self.get(node, "/ready").is_some())
         });
     }
 
     pub(super) fn wait_until_linked(&self) {
         let path = format!("/v1/kv/large?r={}", self.setup.nodes);
-        wait_until("all nodes are linked", || {
-            self.get(1, &path).starts_with("HTTP/1.1 200")
-        });
+        wait_until("all nodes are linked", || self.get(1, &path).is_some());
     }
 
     pub(super) fn wait_for_level(&self, level: u8) {
@@ -179,32 +175,17 @@ impl Lab {
         call(&mut self.client(1), &Vec::from_iter(command.split(' ')));
     }
 
-    /// What a node answers, or nothing.
-    pub(super) fn get(&self, node: usize, path: &str) -> String {
-        let ask = || {
-            let mut stream =
-                TcpStream::connect(("127.0.0.1", 8_100 + self.setup.offset + node as u16))?;
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-            let head = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
-            stream.write_all(head.as_bytes())?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer)?;
-            Ok::<String, std::io::Error>(answer)
-        };
-        ask().unwrap_or_default()
+    /// The body of a node's answer, if that is a success.
+    pub(super) fn get(&self, node: usize, path: &str) -> Option<String> {
+        let port = 8_100 + self.setup.offset + node as u16;
+        let (status, body) = http(port, "GET", path, b"").ok()?;
+        (status == 200).then_some(body)
     }
 
     /// The sum of a metric over its labels.
     pub(super) fn metric(&self, node: usize, name: &str) -> f64 {
-        let text = self.get(node, "/metrics");
-        let of_it = text.lines().filter(|line| {
-            let rest = line.strip_prefix("mydatastore_");
-            let rest = rest.and_then(|rest| rest.strip_prefix(name));
-            rest.is_some_and(|rest| rest.starts_with(['{', ' ']))
-        });
-        of_it
-            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
-            .sum()
+        let text = self.get(node, "/metrics").unwrap_or_default();
+        metric_in(&text, name).unwrap_or(0.0)
     }
 
     /// Sends a command for each key of some sorts, through node 1.
@@ -269,8 +250,7 @@ impl Lab {
             // One that is dead already says so.
             let _ = command.stderr(Stdio::null()).status();
         }
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
     }
 
     /// Packs what the dead nodes have left into a folder, and tells it in words.
@@ -329,12 +309,8 @@ pub(super) fn owned(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
 
-pub(super) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "not so: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+pub(super) fn wait_until(what: &str, is_so: impl FnMut() -> bool) {
+    assert!(holds_within(PATIENCE, is_so), "not so: {what}");
 }
 
 /// Files and directories below one, relative to the lab.

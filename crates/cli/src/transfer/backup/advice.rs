@@ -59,10 +59,9 @@ fn without(words: Vec<Word>, options: &[(&str, bool)]) -> Vec<Word> {
 }
 
 fn without_password(url: &str) -> Option<String> {
-    let (scheme, rest) = url.split_once("://")?;
-    let (login, host) = rest.rsplit_once('@')?;
-    let user = login.split_once(':').map_or("", |(user, _)| user);
-    Some(format!("{scheme}://{user}:PASSWORD@{host}"))
+    let mut text = url.to_owned();
+    text.replace_range(crate::address::password_of_url(url.as_bytes())?, "PASSWORD");
+    Some(text)
 }
 
 /// Words for a shell. A URL loses its password, unless it is the prefix of keys.

@@ -1,6 +1,6 @@
 //! Reading and showing times, and the options that choose an instant.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 use mds_backup::format::{
     AHEAD_MS_MAX, Catalog, Choice, Event, EventKind, Manifest, Repository, Which, Wish, choose,
@@ -33,7 +33,7 @@ pub(super) fn parse(text: &str) -> Result<At, String> {
              the time, such as `Z` or `+01:00`"
         ));
     }
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let ms = time::parse(text, &now).or_else(|why| in_own_zone(text, &now).ok_or(why))?;
     if ms > now_ms() + AHEAD_MS_MAX {
         let time = local(ms);
@@ -48,7 +48,7 @@ pub(super) fn parse(text: &str) -> Result<At, String> {
 }
 
 /// Reads a time with the abbreviation of the machine's zone, such as `CET`. Others are ambiguous.
-fn in_own_zone(text: &str, now: &Zoned) -> Option<u64> {
+fn in_own_zone(text: &str, now: &ZonedDateTime) -> Option<u64> {
     text.split_whitespace().find_map(|word| {
         let ms = time::parse(&text.replace(word, ""), now).ok()?;
         let offset = now.time_zone().to_offset_info(time::timestamp(ms));
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn an_abbreviation_has_to_be_that_of_the_zone_at_that_time() {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let now = time::timestamp(1_800_000_000_000).to_zoned(zone);
+        let now = time::timestamp(1_800_000_000_000).to_zoned_datetime(zone);
         let read = |text| in_own_zone(text, &now).map(time::utc);
         let in_summer = read("2026-07-01 14:00 CEST");
         assert_eq!(in_summer.unwrap(), "2026-07-01T12:00:00.000Z");

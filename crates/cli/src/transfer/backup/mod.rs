@@ -11,7 +11,6 @@
 
 mod advice;
 mod args;
-mod consent;
 mod create;
 mod follow;
 mod history;

@@ -17,7 +17,6 @@ use serde_json::json;
 
 use super::advice::{explained, refused, restore_with};
 use super::args::RestoreArgs;
-use super::consent::Consent;
 use super::instant::local;
 use super::plan::Plan;
 use super::target::{DEFAULT_USER, FOLLOWER_WAIT};
@@ -26,6 +25,7 @@ use super::undo::{self, WayBack};
 use super::{by_keyspace, bytes_of, report_losses};
 use crate::NodeArgs;
 use crate::output::{self, Failure};
+use crate::transfer::consent::Consent;
 use crate::transfer::node::Node;
 use crate::transfer::progress::Progress;
 use crate::transfer::steps::abort_session;
@@ -294,12 +294,24 @@ impl Command<'_> {
         ))
     }
 
-    /// Leaves out the size limits that could evict keys of the target, and says so.
+    /// Leaves out the settings that could evict or hide keys of the target.
     fn spare_existing_keys(
         &self,
         settings: &mut Settings,
         prepared: &Prepared<'_, '_>,
     ) -> Result<()> {
+        // Scripts have to find the restored keys, but also those that the target has had.
+        if let Some(keyspace) = settings.default_keyspace {
+            let before = keyspace.xor(Some(0));
+            let present = self.node.key_counts([before].into_iter(), &Bytes::new())?;
+            let is_restored = |(from, keys): &(_, u64)| *from == keyspace && *keys > 0;
+            if present.get(&before) != Some(&0)
+                || !prepared.loads.get(&keyspace).is_some_and(is_restored)
+                || self.target.level < mds_cluster::state::levels::SAFE_DEFAULTS.0
+            {
+                settings.default_keyspace = None;
+            }
+        }
         let limited = settings.database_limits.keys().copied().map(Some);
         let present = self.node.key_counts(limited, &Bytes::new())?;
         for database in prepared.spare_existing_keys(settings, &present) {
@@ -533,6 +545,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         loads_keys,
         way_back: command.way_back(&options, &prepared),
         consent: Consent {
+            command: "restore",
             keyspaces: prepared.loads.keys().copied().collect(),
             prefix: options.prefix.clone(),
             is_given: Cell::new(args.no_undo),

@@ -61,8 +61,17 @@ impl Node {
             let mut limit = json!({ "bytes_max": bytes });
             if settings.volatile_databases.contains(database) {
                 limit["policy"] = mds_types::EvictionPolicy::Volatile.name().into();
+            } else if settings.capped_databases.contains(database) {
+                limit["policy"] = mds_types::EvictionPolicy::NoEviction.name().into();
             }
             self.put(path, &limit)?;
+        }
+        if let Some(keyspace) = settings.default_keyspace {
+            let name = database_name(keyspace);
+            self.put("/v1/databases/default".to_owned(), &json!(name))?;
+            crate::output::note(format!(
+                "as in the backup, the default of --db is now {name}"
+            ));
         }
         Ok(())
     }

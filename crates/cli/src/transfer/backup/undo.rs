@@ -5,7 +5,8 @@
 //! although backups otherwise hide closed keys. So `--undo` takes a token, which names the instant
 //! and is valid only for those keys.
 //!
-//! If the backup fails to store that instant, the restore needs [consent](super::consent).
+//! If the backup fails to store that instant, the restore needs
+//! [consent](crate::transfer::consent).
 
 use std::cell::{Cell, OnceCell};
 use std::time::Duration;

@@ -385,6 +385,7 @@ impl Consensus {
                 term: metrics.current_term,
                 applied,
                 chain,
+                has_diverged: false,
                 voters: voters.of(&metrics.membership_config),
             })
         });

@@ -10,6 +10,7 @@
 
 pub(crate) mod consensus;
 mod distances;
+mod log_check;
 
 use std::sync::Arc;
 
@@ -82,6 +83,7 @@ pub(crate) struct LocalNode {
     pub(crate) gossip: Gossip,
     pub(crate) consensus: Consensus,
     pub(crate) distances: Distances,
+    pub(crate) log_check: log_check::LogCheck,
     /// To other nodes.
     pub(crate) outbox: Outbox,
     /// To administrators, by the id that the request came with.
@@ -131,6 +133,7 @@ impl LocalNode {
             gossip,
             consensus,
             distances: Distances::default(),
+            log_check: log_check::LogCheck::default(),
             outbox,
             answers: Vec::new(),
             counters: ControlCounters::default(),

@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use mds_raft::exec::lock;
-use mds_raft::state::{ClusterState, Command, Response, RingChange, levels};
+use mds_raft::state::{ClusterState, Command, Response, levels};
 use mds_types::{FeatureLevel, NodeId, Regions, RequestId};
 
 use crate::admin::{ADMIN_TIMEOUT_NS, ADMIN_WAITING_MAX, AdminError, AdminReply, RingRequest};
@@ -279,41 +279,19 @@ fn command_for(
         let alive = nodes.iter().find(|node| !forced && is_alive(**node));
         alive.map_or(Ok(()), |node| Err(still_alive(state, *node)))
     };
-    let ring_change = match change {
-        RingRequest::Join { nodes } => RingChange {
-            join: nodes.clone(),
-            ..RingChange::default()
-        },
-        RingRequest::Leave { nodes } => RingChange {
-            leave: nodes.clone(),
-            ..RingChange::default()
-        },
-        RingRequest::Replace { dead, with, forced } => RingChange {
-            join: one(with),
-            remove_dead: one(dead),
-            forced: *forced,
-            ..RingChange::default()
-        },
-        RingRequest::Remove { node, forced } => {
-            if state.topology.member(*node).is_none() {
-                check_dead(&one(node), *forced)?;
-                return Ok(Command::RemoveMember { node: *node });
-            }
-            RingChange {
-                remove_dead: one(node),
-                forced: *forced,
-                ..RingChange::default()
-            }
+    match change {
+        RingRequest::Remove { node, forced } if state.topology.member(*node).is_none() => {
+            check_dead(&one(node), *forced)?;
+            return Ok(Command::RemoveMember { node: *node });
         }
-        RingRequest::Reweigh { weights } => RingChange {
-            reweigh: weights.clone(),
-            ..RingChange::default()
-        },
-        RingRequest::ChangeQuorums(quorums) => RingChange {
-            quorums: Some(quorums.clone()),
-            ..RingChange::default()
-        },
-        RingRequest::Change(several) => several.clone(),
+        RingRequest::Join { .. }
+        | RingRequest::Leave { .. }
+        | RingRequest::Replace { .. }
+        | RingRequest::Remove { .. }
+        | RingRequest::Reweigh { .. }
+        | RingRequest::ChangeQuorums(_)
+        | RingRequest::Change(_)
+        | RingRequest::Planned(_) => {}
         RingRequest::Abort => return Ok(Command::AbortTransition { request: change_id }),
         RingRequest::Exclude { node, forced } => {
             check_dead(&one(node), *forced)?;
@@ -343,6 +321,23 @@ fn command_for(
                 policy,
             });
         }
+        // An older member could not decode the entry.
+        RingRequest::SetDefaultKeyspace { .. }
+        | RingRequest::AdmitRedisReplica(_)
+        | RingRequest::NoteReplacement(_)
+        | RingRequest::Declare(_)
+            if state.level < mds_raft::state::levels::SAFE_DEFAULTS =>
+        {
+            return Err("this needs feature level 16: upgrade all members".to_owned());
+        }
+        &RingRequest::SetDefaultKeyspace { chosen, replaces } => {
+            return Ok(Command::SetDefaultKeyspace { chosen, replaces });
+        }
+        RingRequest::AdmitRedisReplica(link) => {
+            return Ok(Command::AdmitRedisReplica(link.clone()));
+        }
+        RingRequest::NoteReplacement(epoch) => return Ok(Command::NoteReplacement(*epoch)),
+        RingRequest::Declare(values) => return Ok(Command::Declare(values.clone())),
         RingRequest::MergeSettings(change) => {
             return Ok(Command::MergeSettings(change.clone()));
         }
@@ -367,18 +362,22 @@ fn command_for(
                 becomes: becomes.clone(),
             });
         }
-    };
+    }
+    let planned = change.planned().unwrap_or_default();
     // A repeated request may find the nodes removed, or alive again. Its ID decides.
     if !state
         .requests
         .iter()
         .any(|known| known.request == change_id)
     {
-        check_dead(&ring_change.remove_dead, ring_change.forced)?;
+        check_dead(&planned.change.remove_dead, planned.change.forced)?;
+    }
+    if matches!(change, RingRequest::Planned(_)) {
+        return Ok(Command::BeginPlanned(change_id, planned));
     }
     Ok(Command::BeginTransition {
         request: change_id,
-        change: ring_change,
+        change: planned.change,
     })
 }
 
@@ -395,6 +394,7 @@ fn level_needed_by(request: &RingRequest) -> FeatureLevel {
             _ => FeatureLevel::default(),
         },
         RingRequest::SetUser { .. } => levels::USERS,
+        RingRequest::Planned(_) => levels::PLANS,
         _ => FeatureLevel::FLOOR,
     }
 }
@@ -405,8 +405,10 @@ fn still_starting(
     is_alive: impl Fn(NodeId) -> bool,
     command: &Command,
 ) -> Option<String> {
-    let Command::BeginTransition { change, .. } = command else {
-        return None;
+    let change = match command {
+        Command::BeginTransition { change, .. } => change,
+        Command::BeginPlanned(_, planned) => &planned.change,
+        _ => return None,
     };
     let is_starting = |node: &&NodeId| {
         let member = state.members.get(node);

@@ -8,6 +8,7 @@ use crate::RingRequest;
 use crate::control::member::features::FeatureLevels;
 use crate::state::LEVEL_HOLD_USER;
 use crate::view::MemberState;
+use crate::wire::{Body, Envelope};
 
 /// A level that is known so many levels after this version.
 fn later(by: u32) -> FeatureLevel {
@@ -230,4 +231,37 @@ fn a_new_cluster_rises_to_the_floor_without_the_reports_of_its_founders() {
     assert_eq!(levels.of_all(me, 2, &state), FeatureLevel(0));
     state.members.get_mut(&me).unwrap().boot = 2;
     assert_eq!(levels.of_all(me, 1, &state), FeatureLevel(0));
+}
+
+#[test]
+fn a_member_whose_log_differs_from_the_leaders_knows_it_until_they_agree() {
+    let mut world = born(16, 3);
+    world.run_for(20 * SECOND);
+    let has_diverged = |world: &World| {
+        (0..3)
+            .map(|node| world.view(node).raft.has_diverged)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(has_diverged(&world), [false; 3]);
+    let leader = world.leader().unwrap();
+    let member = (leader + 1) % 3;
+    let view = world.view(leader).clone();
+    let start_of = |node| &view.members[&world.id(node)];
+    let report = Envelope {
+        cluster: view.cluster,
+        from: view.me,
+        from_boot: start_of(leader).boot,
+        from_nonce: start_of(leader).boot_nonce,
+        reply_addr: view.my_info.peer_addr.clone(),
+        clock_us: 0,
+        to: world.id(member),
+        to_nonce: start_of(member).boot_nonce,
+        body: Body::LeadersLog {
+            applied: view.raft.applied,
+            chain: crate::Chain(1),
+        },
+    };
+    world.deliver(member, &[report.encode().unwrap().into()]);
+    assert_eq!(has_diverged(&world), [0, 1, 2].map(|node| node == member));
+    world.run_until(10 * SECOND, |world| has_diverged(world) == [false; 3]);
 }

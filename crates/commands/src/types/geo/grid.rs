@@ -53,7 +53,7 @@ impl Place {
         let number = Cell::at(self, STEPS_MAX, 90.0).number();
         let digit = |index: u32| DIGITS[(number >> (47 - 5 * index) & 0x1f) as usize];
         // The score has no bits for the eleventh character.
-        (0..10).map(digit).chain([b'0']).collect()
+        (0..10).map(digit).chain(*b"0").collect()
     }
 
     /// Meters along a meridian.

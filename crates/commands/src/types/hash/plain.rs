@@ -17,7 +17,7 @@ fn put_all(call: &mut Call<'_>) -> Result<usize, crate::Refusal> {
     let pairs = call.rest(2);
     let hash = call.fill::<Hash>(1)?;
     let mut added = 0;
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         added += usize::from(hash.set(pair[0].clone(), pair[1].clone(), None));
     }
     call.changed(1, "hset");

@@ -293,7 +293,7 @@ fn hsetex(call: &mut Call<'_>) -> Outcome {
     {
         return flag(false);
     }
-    for pair in options.fields.chunks_exact(2) {
+    for pair in options.fields.as_chunks::<2>().0 {
         let (name, value) = (pair[0].clone(), pair[1].clone());
         match options.expiry {
             Some(NewExpiry::Keep) => hash.update(name, value),

@@ -11,8 +11,9 @@ use crate::options::XREAD;
 use crate::spec::{Spec, commands};
 use crate::{Args, Flags, Refusal, Reply, integer};
 
-/// Approximate trimming removes entries in blocks of this size.
+/// Approximate trimming removes blocks of so many entries, or of fewer that have so many bytes.
 const BLOCK: usize = 100;
+const BLOCK_BYTES: usize = 4 * 1024;
 
 /// The default `LIMIT` of approximate trimming.
 const LIMIT: usize = 100 * BLOCK;
@@ -191,11 +192,13 @@ impl Stream {
             };
             return self.trim_acknowledged(surplus, end.min(trim.limit.unwrap_or(end)));
         }
+        let average_bytes = self.entries.bytes() / self.entries.len().max(1);
+        let block = (BLOCK_BYTES / average_bytes.max(1)).clamp(1, BLOCK);
         let removed = match trim.limit {
             // As in Redis, `~` only limits the work here.
             Some(limit) if trim.references == References::Deleted => surplus.min(limit),
             Some(limit) if surplus == self.entries.len() && surplus <= limit => surplus,
-            Some(limit) => surplus.min(limit) / BLOCK * BLOCK,
+            Some(limit) => surplus.min(limit) / block * block,
             None => surplus,
         };
         if trim.references == References::Deleted {

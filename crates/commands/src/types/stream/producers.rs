@@ -73,7 +73,7 @@ impl Identity {
     /// one that Redis computes, so that it stays valid across `DUMP` and `RESTORE`.
     pub(super) fn iid_of(fields: &[Bytes]) -> Bytes {
         let (mut sums, mut xor) = ([0_u64; 2], 0_u128);
-        for pair in fields.chunks_exact(2) {
+        for pair in fields.as_chunks::<2>().0 {
             let length = (pair[0].len() as u64).to_le_bytes();
             let hash = xxh3_128(&[&pair[0][..], &length, &pair[1]].concat());
             sums[0] = sums[0].wrapping_add(hash as u64);

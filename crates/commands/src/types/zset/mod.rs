@@ -226,7 +226,7 @@ impl SortedSet {
 
     /// Searches a stored index for the members in the first of these pairs of score and member.
     fn seek_group(&self, pairs: &[Bytes]) -> Option<Spots<Field>> {
-        let members = pairs.chunks_exact(2).take(GROUP_KEYS_MAX);
+        let members = pairs.as_chunks::<2>().0.iter().take(GROUP_KEYS_MAX);
         match &self.index {
             Index::Tree(index) if members.len() >= GROUP_KEYS_MIN => index.seek_group(
                 &Vec::from_iter(members.map(|pair| Field::sort_key_of(&pair[1]))),
@@ -428,7 +428,7 @@ pub(crate) fn zadd(call: &mut Call<'_>) -> Outcome {
     let set = call.fill::<SortedSet>(1)?;
     let (mut added, mut updated, mut latest) = (0, 0, None);
     let mut group = None;
-    for (at, (score, pair)) in scores.into_iter().zip(words.chunks_exact(2)).enumerate() {
+    for (at, (score, pair)) in scores.into_iter().zip(words.as_chunks::<2>().0).enumerate() {
         if at.is_multiple_of(GROUP_KEYS_MAX) {
             group = set.seek_group(&words[2 * at..]);
         }

@@ -12,13 +12,14 @@
 
 use bytes::Bytes;
 use mds_storage::IndexRow;
-use mds_storage::store::Purpose;
 use mds_types::{Epoch, Kind, NodeId, PartitionId, Record};
 
-use crate::anti_entropy::repair::{FETCH_KEYS_MAX, row_of};
-use crate::anti_entropy::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp, decode_all, settled_of};
+use crate::anti_entropy::exchange::{
+    Exchange, FETCH_KEYS_MAX, FetchFailure, Fetched, Merged, row_of,
+};
+use crate::anti_entropy::{AntiEntropy, Context, SyncOp, settled_of};
 use crate::sync_io::{KeyVersion, SyncAnswer, SyncQuery, VersionsPage, VersionsQuery};
-use crate::wire::{Fetch, FetchReply, Message, Status, Versions, VersionsReply, hash_bytes};
+use crate::wire::{Fetch, Message, Status, Versions, VersionsReply, hash_bytes};
 
 /// Refused fetches and merges of one page that are repeated, at most.
 const RETRIES_MAX: u32 = 10;
@@ -40,23 +41,16 @@ pub(in crate::anti_entropy) struct PageOp {
     /// The source's versions that are not known to be here, in key order.
     missing: Vec<IndexRow>,
     retries: u32,
-    /// The end of the present step's time.
-    until_ns: u64,
+    pub(in crate::anti_entropy) exchange: Exchange,
 }
 
 enum Step {
     OwnVersions,
     TheirVersions(Vec<KeyVersion>),
     Checking,
-    Fetching,
-    Merging {
-        /// The records are those of the first so many missing versions.
-        taken: usize,
-        left: usize,
-        is_refused: bool,
-        since_ns: u64,
-    },
-    /// Until `until_ns`; then the missing versions are checked.
+    /// The first of the missing versions are fetched and merged.
+    Records,
+    /// Afterwards the missing versions are checked.
     Pausing,
 }
 
@@ -64,6 +58,10 @@ impl PageOp {
     /// Whether it waits for this node.
     pub(in crate::anti_entropy) fn waits_for(&self, node: NodeId) -> bool {
         self.source == node
+    }
+
+    pub(in crate::anti_entropy) fn is_pausing(&self) -> bool {
+        matches!(self.step, Step::Pausing)
     }
 }
 
@@ -93,11 +91,11 @@ impl AntiEntropy {
             step: Step::OwnVersions,
             missing: Vec::new(),
             retries: 0,
-            until_ns: 0,
+            exchange: Exchange::default(),
         })));
         running.page = Some(id);
         self.full.pages += 1;
-        self.enter_step(cx, id, Step::OwnVersions);
+        self.begin_step(cx, id);
         cx.ask(id, SyncQuery::Versions(Box::new(query)));
     }
 
@@ -124,13 +122,15 @@ impl AntiEntropy {
                     root: hash_bytes(own.root),
                 });
                 let partition = op.partition;
+                let source = op.source;
+                op.step = Step::TheirVersions(versions);
                 if let Some((running, size)) =
                     self.full.partitions.get_mut(&partition).zip(own.size)
                 {
                     running.size = size;
                 }
                 self.pacing.note_bytes(cx.now, own.bytes);
-                self.ask_source(cx, id, Step::TheirVersions(versions), &message);
+                self.ask_member(cx, id, source, &message);
             }
             (Step::Checking, Some(SyncAnswer::Missing(missing))) => {
                 op.missing = missing;
@@ -183,13 +183,14 @@ impl AntiEntropy {
         self.check_missing(cx, id);
     }
 
-    fn check_missing(&mut self, cx: &mut Context<'_>, id: u64) {
+    pub(in crate::anti_entropy) fn check_missing(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.page(id) else { return };
         if op.missing.is_empty() {
             return self.fetch_missing(cx, id);
         }
         cx.ask(id, SyncQuery::Missing(op.missing.clone()));
-        self.enter_step(cx, id, Step::Checking);
+        op.step = Step::Checking;
+        self.begin_step(cx, id);
     }
 
     /// Fetches the next missing records, or ends the page.
@@ -200,78 +201,49 @@ impl AntiEntropy {
         }
         let keys = op.missing.iter().take(FETCH_KEYS_MAX);
         let keys = keys.map(|row| row.key.clone()).collect();
-        self.ask_source(cx, id, Step::Fetching, &Message::Fetch(Fetch::of(id, keys)));
+        let source = op.source;
+        op.step = Step::Records;
+        self.fetch(cx, source, Fetch::of(id, keys));
     }
 
     pub(in crate::anti_entropy) fn on_page_fetched(
         &mut self,
         cx: &mut Context<'_>,
-        reply: &FetchReply,
+        id: u64,
+        fetched: Result<Fetched, FetchFailure>,
     ) {
-        let id = reply.id;
-        let Some(op) = self.page(id).filter(|op| matches!(op.step, Step::Fetching)) else {
-            return;
-        };
-        if reply.status != Status::Ok as i32 {
-            return self.retry_missing(cx, id);
-        }
-        let taken = reply.taken as usize;
+        let Some(op) = self.page(id) else { return };
         let is_as_listed = |(record, row): (&Record, &IndexRow)| {
             record.key == row.key && record.version >= row.version
         };
-        // If the source has collected a listed record since, the page may show a contradiction now.
-        let records = decode_all(&reply.records).filter(|records| {
-            (1..=op.missing.len()).contains(&taken)
-                && records.len() == taken
-                && records.iter().zip(&op.missing).all(is_as_listed)
-        });
-        let Some(records) = records else {
-            return self.on_page_failed(cx, id);
-        };
-        let bytes = records.iter().map(Record::encoded_len).sum();
-        self.pacing.note_bytes(cx.now, bytes);
-        self.stats.records += taken as u64;
-        let merging = Step::Merging {
-            taken,
-            left: taken,
-            is_refused: false,
-            since_ns: cx.now.mono_ns,
-        };
-        self.enter_step(cx, id, merging);
-        self.merge(cx, id, records.into_iter().map(|it| (Purpose::Sync, it)));
+        match fetched {
+            Ok(Fetched { keys, records, .. })
+                if records.len() == keys.len()
+                    && records.iter().zip(&op.missing).all(is_as_listed) =>
+            {
+                self.merge_repaired(cx, id, records);
+            }
+            // If the source has collected a listed record since, it may be a contradiction now.
+            Ok(_) | Err(FetchFailure::Malformed) => self.on_page_failed(cx, id),
+            Err(FetchFailure::Unreadable | FetchFailure::Refused) => self.retry_missing(cx, id),
+        }
     }
 
-    /// The store has merged one of the records, or refused it.
-    pub(in crate::anti_entropy) fn on_page_record(
+    pub(in crate::anti_entropy) fn on_page_records_merged(
         &mut self,
         cx: &mut Context<'_>,
         id: u64,
-        status: Status,
+        merged: Merged,
     ) {
         let Some(op) = self.page(id) else { return };
-        let Step::Merging {
-            taken,
-            left,
-            is_refused,
-            since_ns,
-        } = &mut op.step
-        else {
-            return;
-        };
-        *left -= 1;
-        *is_refused |= status != Status::Ok;
-        if *left > 0 {
-            return;
-        }
-        if *is_refused {
+        if merged.refused > 0 {
             return self.retry_missing(cx, id);
         }
-        let since_ns = *since_ns;
-        op.missing.drain(..*taken);
+        op.missing.drain(..merged.stored);
         let is_over = op.missing.is_empty();
-        self.note_merged_page(cx, since_ns);
+        self.note_merged_page(cx, merged.since_ns);
         match self.pacing.rests_until_ns(cx.now) {
-            Some(until_ns) if !is_over => self.wait_until(id, Step::Pausing, until_ns),
+            Some(until_ns) if !is_over => self.pause_page(id, until_ns),
             _ => self.fetch_missing(cx, id),
         }
     }
@@ -279,19 +251,10 @@ impl AntiEntropy {
     fn retry_missing(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.page(id) else { return };
         op.retries += 1;
-        match op.retries > RETRIES_MAX {
-            true => self.on_page_failed(cx, id),
-            false => self.wait_until(id, Step::Pausing, cx.now.mono_ns + RETRY_NS),
+        if op.retries > RETRIES_MAX {
+            return self.on_page_failed(cx, id);
         }
-    }
-
-    /// A deadline of a page has come: that of its present step, or of an earlier one.
-    pub(in crate::anti_entropy) fn on_page_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
-        match self.page(id).filter(|op| op.until_ns <= cx.now.mono_ns) {
-            Some(op) if matches!(op.step, Step::Pausing) => self.check_missing(cx, id),
-            Some(_) => self.on_page_failed(cx, id),
-            None => {}
-        }
+        self.pause_page(id, cx.now.mono_ns + RETRY_NS);
     }
 
     pub(in crate::anti_entropy) fn on_page_failed(&mut self, cx: &mut Context<'_>, id: u64) {
@@ -319,24 +282,10 @@ impl AntiEntropy {
         self.begin_pages(cx);
     }
 
-    fn ask_source(&mut self, cx: &mut Context<'_>, id: u64, step: Step, message: &Message) {
-        let Some(source) = self.page(id).map(|op| op.source) else {
-            return;
-        };
-        match self.send(cx, source, message) {
-            true => self.enter_step(cx, id, step),
-            false => self.on_page_failed(cx, id),
-        }
-    }
-
-    fn enter_step(&mut self, cx: &Context<'_>, id: u64, step: Step) {
-        self.wait_until(id, step, cx.now.mono_ns + STEP_TIMEOUT_NS);
-    }
-
-    fn wait_until(&mut self, id: u64, step: Step, until_ns: u64) {
+    fn pause_page(&mut self, id: u64, until_ns: u64) {
         if let Some(op) = self.page(id) {
-            (op.step, op.until_ns) = (step, until_ns);
-            self.deadlines.insert(until_ns, id);
+            op.step = Step::Pausing;
+            self.wait_until(id, until_ns);
         }
     }
 

@@ -22,7 +22,7 @@ use mds_storage::store::{Purpose, RangeOf};
 use mds_types::{NodeId, PartitionId, Record, RingUse, planted};
 
 use super::Phase;
-use crate::anti_entropy::repair::{FETCH_KEYS_MAX, row_of};
+use crate::anti_entropy::exchange::{FETCH_KEYS_MAX, row_of};
 use crate::anti_entropy::{AntiEntropy, Context};
 use crate::sync_io::{RangeAsk, RangeQuery, SyncQuery, root_of};
 use crate::wire::{
@@ -171,7 +171,8 @@ impl AntiEntropy {
         match next.copied() {
             Some(asked) => {
                 let message = range_message(cx, id, partition, &of, &ask);
-                self.scrub_ask(cx, id, asked, &message, Phase::Theirs { asked });
+                op.phase = Phase::Theirs { asked };
+                self.ask_member(cx, id, asked, &message);
             }
             None => {
                 self.set_phase(cx, id, Phase::Mine);
@@ -231,8 +232,8 @@ impl AntiEntropy {
                 difference.to_fetch.push_front((asked, rest));
             }
             if !keys.is_empty() {
-                let message = Message::Fetch(Fetch::of(id, keys.clone()));
-                return self.scrub_ask(cx, id, asked, &message, Phase::Records { asked, keys });
+                op.phase = Phase::Records { asked };
+                return self.fetch(cx, asked, Fetch::of(id, keys));
             }
         }
         let odd = std::mem::take(&mut difference.odd);

@@ -5,14 +5,13 @@
 //! closed epoch. What was lost *below* is asked for by [`compare`](super::compare), which says of
 //! each record what it is merged as.
 
-use bytes::Bytes;
 use mds_storage::store::Purpose;
 use mds_types::{NodeId, PartitionId, Record};
 
 use super::{Phase, ScrubOp};
-use crate::anti_entropy::repair::FETCH_KEYS_MAX;
-use crate::anti_entropy::{AntiEntropy, Context, Progress, decode_all};
-use crate::wire::{Fetch, FetchReply, Message, Status, encoded_len};
+use crate::anti_entropy::exchange::{FETCH_KEYS_MAX, FetchFailure, Fetched, Merged};
+use crate::anti_entropy::{AntiEntropy, Context, Progress};
+use crate::wire::Fetch;
 
 impl AntiEntropy {
     /// Asks the next of these for the lost records that no replica had so far.
@@ -26,8 +25,8 @@ impl AntiEntropy {
             return self.give_up_lost(cx, id, partition, count);
         };
         let keys = op.lost.keys().take(FETCH_KEYS_MAX).cloned().collect();
-        let message = Message::Fetch(Fetch::of(id, keys));
-        self.scrub_ask(cx, id, asked, &message, Phase::Lost { asked, left });
+        op.phase = Phase::Lost { asked, left };
+        self.fetch(cx, asked, Fetch::of(id, keys));
     }
 
     fn give_up_lost(&mut self, cx: &mut Context<'_>, id: u64, partition: PartitionId, count: u64) {
@@ -53,78 +52,41 @@ impl AntiEntropy {
         &mut self,
         cx: &mut Context<'_>,
         id: u64,
-        reply: &FetchReply,
+        fetched: Result<Fetched, FetchFailure>,
     ) {
-        if self.scrub_op(id).is_none() {
-            return;
-        }
-        let bytes = encoded_len(&Message::FetchReply(reply.clone())) as u64;
-        self.scrub.stats.bytes += bytes;
-        let records = decode_all(&reply.records);
-        let taken = reply.taken as usize;
-        let records = match records {
-            Some(records) if reply.status == Status::Ok as i32 && taken > 0 => records,
-            _ => return self.on_scrub_failed(cx, id),
+        let (Some(op), Ok(fetched)) = (self.scrub_op(id), fetched) else {
+            return self.on_scrub_failed(cx, id);
         };
-        let Some(op) = self.scrub_op(id) else { return };
-        let merges = match &mut op.phase {
-            Phase::Lost { .. } => op.take_lost(records),
-            Phase::Records { asked, keys } => {
-                let (asked, keys) = (*asked, std::mem::take(keys));
-                op.take_records(asked, keys, taken, records)
-            }
-            _ => return,
+        let merges = match std::mem::replace(&mut op.phase, Phase::Merging) {
+            Phase::Lost { left, .. } => match op.take_lost(fetched.records) {
+                merges if merges.is_empty() => return self.ask_for_lost(cx, id, left),
+                merges => merges,
+            },
+            Phase::Records { asked } => op.take_records(asked, fetched),
+            _ => Vec::new(),
         };
-        // Who is asked next is kept until they are merged.
-        let left = match &op.phase {
-            Phase::Lost { left, .. } => Some(left.clone()),
-            _ => None,
-        };
-        if merges.is_empty() {
-            return self.after_merges(cx, id, left);
-        }
-        let count = merges.len();
-        self.set_phase(cx, id, Phase::Merging { left: count });
-        self.merge(cx, id, merges);
+        self.merge_fetched(cx, id, merges);
     }
 
-    /// The store has merged one of the records.
     pub(in crate::anti_entropy) fn on_scrub_merged(
         &mut self,
         cx: &mut Context<'_>,
         id: u64,
-        status: Status,
+        merged: Merged,
     ) {
         let Some(op) = self.scrub_op(id) else { return };
-        let is_below = op.difference.is_some();
-        let Phase::Merging { left } = &mut op.phase else {
-            return;
-        };
-        *left = left.saturating_sub(1);
-        let is_last = *left == 0;
-        if is_below && status == Status::Settled {
-            // The watermark has risen since the page was read.
-            return self.on_scrub_failed(cx, id);
-        }
-        let stats = &mut self.scrub.stats;
-        // The next pass finds a record again for which there is no room. What came back below the
-        // watermark is counted by the store, which knows it from what was there meanwhile.
-        stats.restored += u64::from(status == Status::Ok && !is_below);
-        if is_last {
-            self.after_merges(cx, id, None);
-        }
-    }
-
-    fn after_merges(&mut self, cx: &mut Context<'_>, id: u64, left: Option<Vec<NodeId>>) {
-        let Some(op) = self.scrub_op(id) else { return };
         let partition = op.partition;
-        match (op.difference.is_some(), left) {
-            (true, _) => self.fetch_on(cx, id),
-            (false, Some(left)) => self.ask_for_lost(cx, id, left),
-            (false, None) => {
-                let others = self.others(cx, partition);
-                self.ask_for_lost(cx, id, others);
-            }
+        if op.difference.is_none() {
+            // The next pass finds a record again for which there is no room. What came back below
+            // the watermark is counted by the store, which knows it from what was there meanwhile.
+            self.scrub.stats.restored += merged.stored as u64;
+            let others = self.others(cx, partition);
+            self.ask_for_lost(cx, id, others);
+        } else if merged.has_met_watermark {
+            // The watermark has risen since the page was read.
+            self.on_scrub_failed(cx, id);
+        } else {
+            self.fetch_on(cx, id);
         }
     }
 }
@@ -147,14 +109,15 @@ impl ScrubOp {
     fn take_records(
         &mut self,
         asked: NodeId,
-        mut keys: Vec<Bytes>,
-        taken: usize,
-        records: Vec<Record>,
+        Fetched {
+            keys,
+            rest,
+            records,
+        }: Fetched,
     ) -> Vec<(Purpose, Record)> {
         let Some(difference) = &mut self.difference else {
             return Vec::new();
         };
-        let rest = keys.split_off(taken.min(keys.len()));
         if !rest.is_empty() {
             difference.to_fetch.push_front((asked, rest));
         }

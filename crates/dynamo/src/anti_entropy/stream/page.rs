@@ -11,7 +11,7 @@ use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, Hlc, PartitionId};
 
-use crate::anti_entropy::repair::row_of;
+use crate::anti_entropy::exchange::row_of;
 use crate::anti_entropy::serve::version;
 use crate::wire::StreamReply;
 

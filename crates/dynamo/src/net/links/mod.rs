@@ -264,8 +264,8 @@ pub struct Links {
     away_since_ns: BTreeMap<NodeId, u64>,
     round_trips: RoundTrips,
     stability: BTreeMap<NodeId, Stability>,
-    /// The peers at either end of a link that some node finds unstable. They are pinged in every
-    /// tick, so that all nodes come to a judgement soon.
+    /// The peers that may be to blame for a link that some node finds unstable. They are pinged in
+    /// every tick, so that all nodes come to a judgement soon.
     pub(crate) suspects: Vec<NodeId>,
     /// The peers that are sent more than their links carry.
     behind: Vec<NodeId>,

@@ -11,8 +11,9 @@
 //! 2. Only a minority of the nodes is ever unstable. Otherwise there is nowhere better to go.
 //! 3. A chronic link between two other nodes counts against both alike, as a cut does.
 //! 4. A complaint expires unless its node repeats it.
+//! 5. One bad node is the only suspect, so the others do not ping each other because of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mds_cluster::ClusterView;
 use mds_types::{NodeId, planted};
@@ -58,14 +59,30 @@ impl Verdict {
         links.any(|(peer, _)| *peer == about)
     }
 
-    /// Both ends of each link that a node complains about, if the peer there is wanted.
-    pub(super) fn suspects(&self, is_wanted: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-        let mut suspects = Vec::new();
-        for (node, complaints) in &self.complaints {
-            let links = complaints.links.iter().filter(|(peer, _)| is_wanted(*peer));
-            suspects.extend(links.flat_map(|(peer, _)| [*node, *peer]));
+    /// The links that a node complains about, if the peer there is wanted. The lower ID is first.
+    fn links(&self, is_wanted: impl Fn(NodeId) -> bool) -> BTreeSet<[NodeId; 2]> {
+        let mut links = BTreeSet::new();
+        for (&node, complaints) in &self.complaints {
+            let peers = complaints.links.iter().map(|(peer, _)| *peer);
+            let wanted = peers.filter(|peer| is_wanted(*peer));
+            links.extend(wanted.map(|peer| [node.min(peer), node.max(peer)]));
         }
-        suspects
+        links
+    }
+
+    /// Of each such link, the end that has more of them, or both if they have as many.
+    pub(super) fn suspects(&self, is_wanted: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let links = self.links(is_wanted);
+        let mut counts = BTreeMap::<NodeId, usize>::new();
+        for end in links.iter().flatten() {
+            *counts.entry(*end).or_default() += 1;
+        }
+        let mut suspects = BTreeSet::new();
+        for ends in &links {
+            let most = counts[&ends[0]].max(counts[&ends[1]]);
+            suspects.extend(ends.iter().copied().filter(|end| counts[end] == most));
+        }
+        Vec::from_iter(suspects)
     }
 
     pub(super) fn is_bad_link(&self, one: NodeId, other: NodeId) -> bool {
@@ -83,9 +100,9 @@ impl Verdict {
         if self.complaints.is_empty() {
             return;
         }
-        let suspects = self.suspects(|_| true);
+        let concerned = BTreeSet::from_iter(self.links(|_| true).into_iter().flatten());
         let mut nodes: Vec<NodeId> = view.members.keys().copied().collect();
-        nodes.retain(|node| view.is_alive(*node) || suspects.contains(node));
+        nodes.retain(|node| view.is_alive(*node) || concerned.contains(node));
         let is_blamed = |node: &NodeId| {
             let critics = nodes.iter().filter(|from| self.complains(**from, *node));
             planted!(OneComplaintDemotes => critics.count() > 0,
@@ -102,6 +119,28 @@ impl Verdict {
                     self.bad_links.push((*node, *peer));
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_node_that_the_complaints_have_in_common_is_the_only_suspect() {
+        for (complaints, expected) in [
+            (&[(1, 9)][..], &[1, 9][..]),
+            (&[(1, 9), (9, 1)], &[1, 9]),
+            (&[(1, 9), (2, 9), (9, 3)], &[9]),
+            (&[(1, 9), (2, 9), (4, 5)], &[4, 5, 9]),
+        ] {
+            let mut verdict = Verdict::default();
+            for (node, peer) in complaints {
+                verdict.hear(0, NodeId(*node), vec![(NodeId(*peer), Grade::Chronic)]);
+            }
+            let suspects = verdict.suspects(|_| true).into_iter().map(|node| node.0);
+            assert_eq!(Vec::from_iter(suspects), expected, "{complaints:?}");
         }
     }
 }

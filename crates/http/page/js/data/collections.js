@@ -8,6 +8,9 @@ import { milliseconds } from './formats.js'
 /** @typedef {import('./table.js').Position} Position @typedef {import('./table.js').Read} Read */
 /** @typedef {import('../redis.js').Command} Command */
 
+/** For each scan, the command that reads one element by its name. */
+const LOOKUPS = { HSCAN: 'HGET', SSCAN: 'SISMEMBER', ZSCAN: 'ZSCORE' }
+
 /** @template T @param {T[]} flat @returns {[T, T][]} */
 export const pairs = (flat) =>
   Array.from({ length: flat.length / 2 }, (_, i) => [flat[2 * i], flat[2 * i + 1]])
@@ -20,13 +23,24 @@ export const removal = (what, command) => ({
 })
 
 /**
- * One step of HSCAN, SSCAN or ZSCAN. Text without wildcards is searched for anywhere in a name.
- * @param {Read} read @param {Command} start @param {Position} position @returns {Promise<{items: Uint8Array[], next: string | null}>}
+ * One step of HSCAN, SSCAN or ZSCAN. Text without wildcards is searched for anywhere in a name. The element with exactly
+ * that name comes first, wherever the scan would meet it.
+ * @param {Read} read @param {'HSCAN' | 'SSCAN' | 'ZSCAN'} command @param {Uint8Array} key @param {Position} position
+ * @returns {Promise<{items: Uint8Array[][], next: string | null}>} each item is a name, and its value or score
  */
-async function scan(read, start, { at, find, size }) {
+async function scan(read, command, key, { at, find, size }) {
   const match = find ? ['MATCH', /[*?[]/.test(find) ? find : `*${find.replaceAll('\\', '\\\\')}*`] : []
-  const [cursor, items] = await read([...start, at ?? 0, ...match, 'COUNT', find ? size * 20 : size])
-  return { items, next: textOf(cursor) === '0' ? null : textOf(cursor) }
+  const [[cursor, flat], exact] = await Promise.all([
+    read([command, key, at ?? 0, ...match, 'COUNT', find ? size * 20 : size]),
+    find && at === null && read([LOOKUPS[command], key, find]),
+  ])
+  /** @type {Uint8Array[][]} */
+  const scanned = command === 'SSCAN' ? flat.map((/** @type {Uint8Array} */ name) => [name]) : pairs(flat)
+  const others = scanned.filter(([name]) => !find || textOf(name) !== find)
+  return {
+    items: exact ? [[bytesOf(find), exact], ...others] : others,
+    next: textOf(cursor) === '0' ? null : textOf(cursor),
+  }
 }
 
 /** @param {Uint8Array} key @returns {Source} */
@@ -43,7 +57,9 @@ export function hash(key) {
       change([changed, typed]) {
         const time = (typed && textOf(typed)) || ''
         const expiry = time === shown ? ['KEEPTTL'] : ['PX', time && milliseconds(time)]
-        const set = time ? ['HSETEX', key, ...expiry, 'FIELDS', 1] : ['HSET', key]
+        // HSET removes the TTL, also one that the field has got since it was read.
+        const removesTtl = ttl === undefined || (shown && !time)
+        const set = removesTtl ? ['HSET', key] : ['HSETEX', key, ...expiry, 'FIELDS', 1]
         return { only: [['HGET', key, field], value], commands: [[...set, field, changed]] }
       },
     }
@@ -52,8 +68,7 @@ export function hash(key) {
     what: 'fields',
     find: 'Field or pattern',
     async page(read, position) {
-      const { items, next } = await scan(read, ['HSCAN', key], position)
-      const fields = pairs(items)
+      const { items: fields, next } = await scan(read, 'HSCAN', key, position)
       const names = fields.map(([field]) => field)
       // The command is refused until all nodes know field expiry.
       /** @type {number[]} */
@@ -69,7 +84,7 @@ export function hash(key) {
     },
     add: {
       label: 'Add a field',
-      fields: [{ label: 'Field' }, { label: 'Value' }],
+      fields: [{ label: 'Field', isName: true }, { label: 'Value' }],
       change: ([field, value]) => ({
         commands: [['HSETNX', key, field, value]],
         ifZero: 'This field exists already',
@@ -155,8 +170,8 @@ export function set(key) {
     what: 'members',
     find: 'Member or pattern',
     async page(read, position) {
-      const { items, next } = await scan(read, ['SSCAN', key], position)
-      const rows = items.map((member) => ({
+      const { items, next } = await scan(read, 'SSCAN', key, position)
+      const rows = items.map(([member]) => ({
         cells: [member],
         actions: [edit(member), removal('member', ['SREM', key, member])],
       }))
@@ -178,7 +193,7 @@ export function zset(key) {
     fields: [{ label: 'Score', hint: '', value: score }],
     change: ([changed]) => ({
       only: [['ZSCORE', key, member], score],
-      commands: [['ZADD', key, 'XX', changed, member]],
+      commands: [['ZADD', key, changed, member]],
     }),
   })
   /** @param {Read} read @param {Position} position */
@@ -186,7 +201,7 @@ export function zset(key) {
     const from = at ?? 0
     /** @type {Uint8Array[]} */
     const items = await read(['ZRANGE', key, from, from + size, ...(isReversed ? ['REV'] : []), 'WITHSCORES'])
-    return { items: items.slice(0, 2 * size), next: items.length > 2 * size ? from + size : null }
+    return { items: pairs(items).slice(0, size), next: items.length > 2 * size ? from + size : null }
   }
   return {
     what: 'members',
@@ -194,9 +209,9 @@ export function zset(key) {
     orders: ['Lowest score first', 'Highest score first'],
     async page(read, position) {
       const { items, next } = await (position.find
-        ? scan(read, ['ZSCAN', key], position)
+        ? scan(read, 'ZSCAN', key, position)
         : range(read, position))
-      const rows = pairs(items).map(([member, score]) => ({
+      const rows = items.map(([member, score]) => ({
         cells: [member, textOf(score)],
         actions: [edit(member, score), removal('member', ['ZREM', key, member])],
       }))

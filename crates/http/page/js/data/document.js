@@ -99,8 +99,9 @@ function tree(outline, choices) {
  * The document at a key. Its branches stay as they are when it changes.
  * @param {() => Promise<Response>} read
  * @param {() => number | false} largeSize its size, if it is so large that it is loaded only on request
+ * @param {() => string | undefined} version the newest that the key is known to have
  */
-export function documentView(read, largeSize) {
+export function documentView(read, largeSize, version) {
   /** @type {Choices} */
   const choices = new Map()
   const said = h('span', { class: 'dim', role: 'status' })
@@ -108,6 +109,8 @@ export function documentView(read, largeSize) {
   const controls = h('div', { class: 'controls', hidden: true }, said, button)
   const body = h('div')
   let latest = 0
+  /** The version that was last loaded or offered. @type {string | undefined} */
+  let noticed
 
   /** @param {string} text */
   function offer(text) {
@@ -132,6 +135,8 @@ export function documentView(read, largeSize) {
   }
 
   function refresh() {
+    if (noticed === version()) return
+    noticed = version()
     const size = largeSize()
     if (size) offer(latest ? CHANGED : `The document has ${bytes(size)}.`)
     else load()

@@ -3,6 +3,7 @@
 import { bytes, h, plural } from '../dom.js'
 import { ErrorReply, run } from '../redis.js'
 import { decode, keyText } from '../value.js'
+import { failureOf } from './changes.js'
 import { batch } from './level.js'
 
 const EXAMPLES = 10
@@ -68,11 +69,13 @@ export async function purge(place, { db, query, pattern, title, signal: leaving,
             keys.map((key) => ['DEL', decode(key)]),
             undefined,
             pattern,
-          )
+          ).catch((error) => {
+            throw failureOf(error)
+          })
           deleted += replies.filter((reply) => reply === 1).length
           said.textContent = `Deleted ${plural(deleted, 'key')} so far…`
           const refusal = replies.find((reply) => reply instanceof ErrorReply)
-          if (refusal) throw refusal
+          if (refusal) throw failureOf(refusal)
         }
     } catch (error) {
       end = signal.aborted ? ', then stopped' : `, then failed: ${/** @type {Error} */ (error).message}`

@@ -92,7 +92,7 @@ export const groups = (key, context) => ({
   add: {
     label: 'Add a group',
     fields: [
-      { label: 'Group' },
+      { label: 'Group', isName: true },
       {
         label: 'Deliver entries after this ID ($ is the newest, 0 delivers all)',
         hint: '',
@@ -132,7 +132,7 @@ const pendingOf = (key, group) => ({
       actions: [
         {
           label: 'Claim',
-          fields: [{ label: 'New consumer' }],
+          fields: [{ label: 'New consumer', isName: true }],
           change: (/** @type {Uint8Array[]} */ [to]) => ({
             commands: [['XCLAIM', key, group, to, 0, id, 'JUSTID']],
           }),

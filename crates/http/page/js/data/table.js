@@ -6,10 +6,18 @@ import { apply } from './changes.js'
 import { EDITED_BYTES_MAX, form } from './form.js'
 import { cell } from './viewer.js'
 
-const ASKS = 8 // a scan may return nothing and not be finished: so often it is continued for one click
+/** A page that took more requests is read again only when the user asks for it. */
+const REPEATED_REQUESTS_MAX = 8
 
 /** @typedef {import('../redis.js').Command} Command @typedef {import('./changes.js').Change} Change */
-/** @typedef {{label: string, question?: string, fields?: import('./form.js').Field[], change: (values: Uint8Array[]) => Change}} Action */
+/**
+ * @typedef {object} Action
+ * @property {string} label
+ * @property {string} [question]
+ * @property {import('./form.js').Field[]} [fields]
+ * @property {(values: Uint8Array[]) => Change} change
+ * @property {(values: Uint8Array[]) => void} [done] is called when the change has been applied
+ */
 /** @typedef {{cells: import('../dom.js').Child[], actions: Action[], details?: () => Element}} Row bytes in a cell get a viewer */
 /** @typedef {{at: any, find: string, isReversed: boolean, size: number}} Position `at` is null on the first page */
 /** @typedef {(command: Command) => Promise<any>} Read */
@@ -28,14 +36,24 @@ const ASKS = 8 // a scan may return nothing and not be finished: so often it is 
  * @typedef {object} Context
  * @property {import('../redis.js').Db} db
  * @property {() => boolean} isPeeking whether to read one replica only, so that the read repairs nothing
+ * @property {() => string | undefined} version the newest that the key is known to have
  * @property {() => number} size elements of a page
- * @property {() => void} changed is called after each attempt to write
+ * @property {() => Promise<void>} changed reads the key again, after each attempt to write
  * @property {() => Promise<Element>} [withoutCommands] what a user who may not run the reading commands sees
  */
 
 /** Opens the form of an action. @param {HTMLElement} place @param {Action} action @param {Context} context @param {() => void} close */
-export function act(place, { label, question, fields, change }, { db, changed }, close) {
-  const submit = (/** @type {Uint8Array[]} */ values) => apply(db, change(values)).finally(changed)
+export function act(place, { label, question, fields, change, done }, { db, changed }, close) {
+  /** @param {Uint8Array[]} values @param {boolean} isForced */
+  async function submit(values, isForced) {
+    await apply(db, change(values), isForced).catch((failure) => {
+      changed()
+      throw failure
+    })
+    done?.(values)
+    // What the user does next has to start from the version that this write has made.
+    await changed()
+  }
   form(place, { question, fields, action: question ? label : 'Save', submit, close })
 }
 
@@ -55,6 +73,7 @@ export function table(source, context) {
   const adding = h('div')
   const body = h('div', { class: 'elements', tabindex: '-1' })
   const said = h('span', { class: 'dim', role: 'status' })
+  const outdated = h('span', { class: 'outdated', role: 'status' })
   const pager = (/** @type {string} */ label, /** @type {() => void} */ move) =>
     h(
       'button',
@@ -77,6 +96,9 @@ export function table(source, context) {
   let after = null
   let wanted = { find: '', isReversed: false }
   let latest = 0
+  let isLoading = false
+  /** The version of the key before the page was read, and the requests that it took. Null if it could not be read. @type {{version?: string, requests: number} | null} */
+  let shown = null
 
   /** @type {Read} */
   async function read(command) {
@@ -95,14 +117,45 @@ export function table(source, context) {
     load()
   }
 
-  async function load() {
+  /** Whether new rows would move under the pointer, or take away something that the user has opened or selected. */
+  function isInUse() {
+    const selection = getSelection()
+    return (
+      body.matches(':hover, :has(:focus, details[open], .below:not([hidden]))') ||
+      (selection?.type === 'Range' && body.contains(selection.anchorNode))
+    )
+  }
+
+  /** Catches up with the key, or says that the rows are behind it. */
+  function refresh() {
+    if (isLoading || (shown && shown.version === context.version())) return
+    if (!isInUse() && (shown?.requests ?? 0) <= REPEATED_REQUESTS_MAX) load(false)
+    else if (shown) outdated.textContent = 'The key has changed.'
+  }
+
+  /** @param {boolean} isAsked whether the user has asked for it */
+  async function load(isAsked = true) {
     const mine = ++latest
+    const version = context.version()
     const page = (/** @type {any} */ at) => source.page(read, { ...wanted, at, size: context.size() })
+    const isWanted = () => mine === latest && (isAsked || !isInUse())
+    isLoading = true
     try {
       let found = await page(positions.at(-1))
-      for (let asked = 1; asked < ASKS && !found.rows.length && found.next !== null; asked++)
+      let requests = 1
+      // A step of a scan may find nothing, and not be the last.
+      for (; !found.rows.length && found.next !== null; requests++) {
+        if (!isWanted() || !root.isConnected) return
+        if (isAsked) {
+          body.replaceChildren()
+          previous.disabled = next.disabled = true
+          said.textContent = 'Searching…'
+        }
         found = await page(found.next)
-      if (mine !== latest) return
+      }
+      if (!isWanted()) return
+      shown = { version, requests }
+      outdated.textContent = ''
       after = found.next
       const hadFocus = body.contains(document.activeElement)
       body.replaceChildren(...(found.rows.length ? [drawn(found.columns, found.rows)] : []))
@@ -114,13 +167,18 @@ export function table(source, context) {
         ? next.hidden
           ? ''
           : `Page ${positions.length}`
-        : `No ${source.what}${next.hidden ? '' : ' on this page'}.`
+        : `No ${next.hidden ? '' : 'more '}${source.what}.`
     } catch (error) {
       const { message } = /** @type {Error} */ (error)
       const other = message.startsWith('NOPERM') && (await context.withoutCommands?.().catch(() => null))
-      if (mine !== latest) return
+      if (!isWanted()) return
+      // Only a missing permission would not pass by itself.
+      shown = message.startsWith('NOPERM') ? { version, requests: 1 } : null
+      outdated.textContent = ''
       body.replaceChildren(...(other ? [other] : []))
       said.textContent = `The ${source.what} cannot be ${other ? 'paged' : 'read'}: ${message.replace(/\.?$/, '.')}`
+    } finally {
+      if (mine === latest) isLoading = false
     }
   }
 
@@ -187,7 +245,8 @@ export function table(source, context) {
       { class: 'toolbar', onsubmit: search },
       source.find && [h('label', { class: 'grows' }, source.find, find), h('button', null, 'Find')],
       source.orders && h('label', null, 'Order', order),
-      h('button', { type: 'button', onclick: load }, 'Reload'),
+      h('button', { type: 'button', onclick: () => load() }, 'Reload'),
+      outdated,
       source.add && opener(source.add, adding),
     ),
     adding,
@@ -195,15 +254,6 @@ export function table(source, context) {
     h('div', { class: 'controls' }, previous, next, said),
   )
   load()
-  return {
-    root,
-    /** Reads the page again, unless that would close something that the user has opened. */
-    refresh() {
-      if (
-        !root.querySelector('.edit, details[open], .below:not([hidden])') &&
-        !root.matches(':hover, :focus-within')
-      )
-        load()
-    },
-  }
+  body.addEventListener('pointerleave', refresh)
+  return { root, refresh }
 }

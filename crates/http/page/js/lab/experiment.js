@@ -17,10 +17,6 @@ import { Scene } from './scene.js'
 
 /** So much of what comes after a step is fetched with it, milliseconds: messages may still be under way. */
 const AFTER_MS = 50
-/** A message takes so long to be seen. */
-const MESSAGE_MS = 1000
-/** A step takes no longer than this to be seen, however much happens in it. */
-const STEP_MS_MAX = 14e3
 
 /** @param {Experiment} e @param {import('./course.js').Course} course */
 export async function experiment(e, course) {
@@ -52,7 +48,7 @@ export async function experiment(e, course) {
   const said = trouble()
 
   const board = e.board ? BOARDS[e.board](e) : undefined
-  const watcher = { moved, stopped, drawn: board?.draw }
+  const watcher = { moved, stopped, drawn: board?.draw, hasSteps: true }
   const scene = new Scene(isRecorded ? watcher : { act, more, ...watcher })
   const text = guide()
   const root = h(
@@ -108,16 +104,8 @@ export async function experiment(e, course) {
       draw()
     }
     if (!run) return
-    play(from)
+    scene.playStep(from, end())
     text.focus()
-  }
-
-  /** Plays to the end of the step, slowly enough to follow it and not for ever. @param {number} from */
-  function play(from) {
-    const { folds } = scene.looked()
-    const messages = (folds.place(end()) - folds.place(from)) / folds.quiet
-    scene.player.pace = Math.min(MESSAGE_MS, STEP_MS_MAX / Math.max(1, messages))
-    scene.play(end())
   }
 
   /** @param {string} what @param {string[]} args */
@@ -164,7 +152,7 @@ export async function experiment(e, course) {
     draw()
     scene.player.halt()
     scene.player.at = scene.seen = begins(e, 0)
-    if (await fetch(end() + AFTER_MS)) play(begins(e, 0))
+    if (await fetch(end() + AFTER_MS)) scene.playStep(begins(e, 0), end())
   }
 
   function restart() {

@@ -34,6 +34,8 @@ export function guide() {
   const root = h('section', { class: 'guide' })
   /** @type {number | null} */
   let guess = null
+  /** How far the experiment was when it was last drawn. */
+  let drawnAt = ''
 
   /** @param {View} view */
   function draw(view) {
@@ -59,9 +61,26 @@ export function guide() {
           )
         : '',
     )
+    // Only progress scrolls: a guess leaves the viewer where they are.
+    const progress = `${step} ${runs}`
+    if (step > 0 && progress !== drawnAt) reveal()
+    drawnAt = progress
+  }
+
+  /** Brings the latest step or the conclusion into view. */
+  function reveal() {
     // Beside a chapter the guide scrolls by itself, so that the picture stays in view.
-    const conclusion = /** @type {HTMLElement | null} */ (root.querySelector('.guess:has(.right)'))
-    if (step > 0) root.scrollTop = conclusion?.offsetTop ?? root.scrollHeight
+    const answer = /** @type {HTMLElement | null} */ (root.querySelector('.guess:has(.right)'))
+    root.scrollTop = answer?.offsetTop ?? root.scrollHeight
+    // On a phone the guide has no box, and its parts scroll with the page, beneath the pictures.
+    const conclusion = /** @type {HTMLElement | null} */ (root.querySelector('.learnt'))
+    if (!conclusion || getComputedStyle(root).display !== 'contents') return
+    const covered = [...(root.parentElement?.children ?? [])].map((part) => {
+      const { position, top } = getComputedStyle(part)
+      return position === 'sticky' ? parseFloat(top) + part.getBoundingClientRect().height : 0
+    })
+    conclusion.style.scrollMarginTop = `calc(${Math.max(...covered)}px + .5rem)`
+    conclusion.scrollIntoView()
   }
 
   /** @param {Experiment} e @param {(t: string) => string} text @param {boolean} over @param {View} view */

@@ -11,6 +11,8 @@ export const PACES = [
   [0, 'real time'],
 ]
 
+export const USUAL_PACE = 1000
+
 const STILL_MS = 1100 // how long each event stands for who wants no movement
 const PICTURE_MS = 28 // 30 pictures a second are enough
 
@@ -22,7 +24,7 @@ export class Player {
   constructor(screen) {
     this.screen = screen
     this.at = 0
-    this.pace = 1000
+    this.pace = USUAL_PACE
     /** Where it stops. @type {number} */
     this.until = Infinity
     this.isPlaying = false

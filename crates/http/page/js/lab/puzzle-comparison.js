@@ -107,8 +107,7 @@ export function comparison(wrong, correct) {
     left.bar,
     h('div', { class: 'halves' }, sides.map(column)),
   )
-  left.player.pace = PACE_MS
-  left.pace.value = String(PACE_MS)
+  left.chooseSpeed(PACE_MS)
   left.play(timeline.beats.at(-1))
   return { root, close: () => sides.forEach((side) => side.close()) }
 }

@@ -3,7 +3,7 @@
 
 import { h, span } from '../dom.js'
 import { hands } from './hands.js'
-import { PACES, Player } from './player.js'
+import { PACES, Player, USUAL_PACE } from './player.js'
 import { spacetime } from './spacetime.js'
 import { legend, stage } from './stage.js'
 import { sentence } from './story.js'
@@ -12,8 +12,9 @@ import { sentence } from './story.js'
  * @typedef {import('./run.js').Run} Run
  * @typedef {{
  *   act?: (what: string, args: string[]) => void, more?: (until: number) => void, moved?: () => void, stopped?: () => void,
- *   drawn?: (state: import('./state.js').State, seen: number) => void,
- * }} Owner `act`: somebody does something by hand; `more`: the run is played to its end; `moved`: another moment is shown
+ *   drawn?: (state: import('./state.js').State, seen: number) => void, hasSteps?: boolean,
+ * }} Owner The scene calls `act` when the user triggers an action, `more` when playback reaches the end of the run, and
+ * `moved` when the displayed time changes. `hasSteps` is true if the owner calls `playStep`.
  */
 
 const LAYERS = [
@@ -24,6 +25,9 @@ const LAYERS = [
 ]
 /** The story goes back by so many sentences. */
 const STORY_MAX = 60
+/** At the automatic speed, a step takes no longer than this to be seen, however much happens in it. */
+const STEP_MS_MAX = 14e3
+const AUTOMATIC = 'automatic'
 /** So long a button says what it has done. */
 const LINK_MS = 2500
 /** What is announced besides being written. */
@@ -84,12 +88,8 @@ export class Scene {
     })
     this.pace = h(
       'select',
-      {
-        'aria-label': 'Speed',
-        onchange: () => {
-          player.pace = Number(this.pace.value)
-        },
-      },
+      { 'aria-label': 'Speed', onchange: () => this.takeSpeed() },
+      owner.hasSteps && h('option', null, AUTOMATIC),
       PACES.map(([ms, text]) => h('option', { value: ms }, text)),
     )
     this.layers = h(
@@ -125,7 +125,9 @@ export class Scene {
     /** Without a run there is nothing to see, and no time to move in. */
     this.parts = [this.scene, this.bar, this.times]
     for (const part of this.parts) part.hidden = true
-    this.pace.value = String(player.pace)
+    /** The pace that suits the current step. */
+    this.automaticPace = USUAL_PACE
+    this.chooseSpeed(owner.hasSteps ? AUTOMATIC : USUAL_PACE)
     this.buttons()
     this.size = new ResizeObserver(() => this.draw())
     this.size.observe(this.times)
@@ -187,6 +189,26 @@ export class Scene {
   play(until) {
     this.player.play(until)
     this.buttons()
+  }
+
+  /** Plays a step of an experiment to its end. @param {number} from @param {number} until */
+  playStep(from, until) {
+    const { folds } = this.looked()
+    const messages = (folds.place(until) - folds.place(from)) / folds.quiet
+    this.automaticPace = Math.min(USUAL_PACE, STEP_MS_MAX / Math.max(1, messages))
+    this.takeSpeed()
+    this.play(until)
+  }
+
+  /** @param {number | typeof AUTOMATIC} pace one of the list */
+  chooseSpeed(pace) {
+    this.pace.value = String(pace)
+    this.takeSpeed()
+  }
+
+  /** The player's pace always follows from what the list shows. */
+  takeSpeed() {
+    this.player.pace = this.pace.value === AUTOMATIC ? this.automaticPace : Number(this.pace.value)
   }
 
   /** Stands still, so that the address says where. */

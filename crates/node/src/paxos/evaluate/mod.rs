@@ -168,13 +168,17 @@ pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> 
         now_ms: cx.now.wall_ms(),
         value_bytes_max: cx.config.value_bytes_max,
         element_bytes_max: None,
-        seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
+        seed: cx.view.me.0
+            ^ cx.now.mono_ns
+            ^ cx.stats.votes.rotate_left(32)
+            ^ xxhash_rust::xxh3::xxh3_64(key),
         sizes: cx.layers.collections,
         // With `expired` events on, every round deletes the expired keys that it finds.
         events: match is_loading(cx.view, key) {
             true => Events::NONE,
             false => cx.events,
         },
+        shortage: mds_commands::Shortage::Disk,
         growth: match is_short_of_space {
             true => Growth::Refused,
             false => Growth::Allowed,

@@ -13,11 +13,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_types::database::before_keys;
 use mds_types::flush::FlushCommand;
 use mds_types::{Body, Record};
 
-use super::source::COUNT_STEP_RECORDS;
+use super::source::SMALL_KEYS;
 use super::{Indexes, Obstacle, Run, Source, Stop};
 
 impl Run {
@@ -84,17 +83,17 @@ impl Run {
     /// Answers with the number of keys, or with nil if that is not known yet. A small database is
     /// read, so that expired keys do not count until their deletion.
     pub(super) fn size(&mut self, source: &Source) -> Result<(), Obstacle> {
+        if self.own_copy.is_none() && source.count().is_due_for_client(self.environment.now_ms) {
+            self.check_count(source)?;
+        }
         let mut keys = source.count().keys;
-        source.count().is_asked_for = true;
-        if self.reads_store && keys.is_none_or(|it| (1..COUNT_STEP_RECORDS as u64).contains(&it)) {
+        let is_small = keys.is_none_or(|keys| (1..SMALL_KEYS as u64).contains(&keys));
+        if self.reads_store && is_small {
             if source.is_brief {
                 return Err(Obstacle::NeedsWorker);
             }
-            let step = source.count_step(&before_keys(self.database), self.now_ms());
-            if let Some(all) = step.filter(|step| step.end.is_none()) {
-                self.is_batch_due |= source.count().set(all.keys);
-                keys = Some(all.keys - all.expired);
-            }
+            keys = source.visible_keys_if_small(self.now_ms()).or(keys);
+            source.check_not_overtaken()?;
         }
         if keys.is_none() && !self.reads_store {
             let Some(listing) = &self.listing else {
@@ -127,16 +126,19 @@ impl Run {
         missing.is_empty().then_some(keys).ok_or(missing)
     }
 
-    /// Does a step of counting the store.
-    pub(super) fn count(&mut self, source: &Source, after: &Bytes) -> Result<(), Obstacle> {
+    /// Takes the number of keys from the totals of the store, unless that has a gap.
+    pub(super) fn check_count(&mut self, source: &Source) -> Result<(), Obstacle> {
+        if !self.reads_store {
+            return Ok(());
+        }
         if source.is_brief {
             return Err(Obstacle::NeedsWorker);
         }
-        self.count_after = None;
-        if source.needs_count() || !source.count().skip_check() {
-            let step = source.count_step(after, self.now_ms());
-            self.is_batch_due |= source.count().end_step(step);
-        }
+        let derived = source.keys_from_totals();
+        let mut count = source.count();
+        count.is_failure_new |= derived.is_err();
+        let is_news = count.on_checked(derived.ok().flatten(), self.environment.now_ms);
+        self.is_batch_due |= is_news && !self.is_read_only;
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use mds_commands::search::CATALOG_KEY;
 use mds_commands::{Events, Published, Reply, is_page};
 use mds_dynamo::api::check_key;
-use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Maintenance, Program};
+use mds_exec::{Allowance, Effects, Execution, Maintenance, Program};
 use mds_types::database::PREFIX_BYTES;
 use mds_types::flush::FlushCommand;
 use mds_types::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
@@ -70,16 +70,25 @@ fn serves_load(source: &Source, command: &Command) -> bool {
 }
 
 impl Run {
+    /// None if no command waits, or the first has its answer already.
+    fn first_command(&self) -> Option<&Command> {
+        self.entries.front()?.work.as_deref().ok()
+    }
+
     /// Runs the first command that waits, and the programs behind it. A plain write runs alone.
     pub(super) fn run_programs(&mut self, source: &Rc<Source>) -> Result<(), Obstacle> {
         if matches!(*source.indexes(), Indexes::Unread) {
             return self.read_catalog(source);
         }
-        let first = self.entries.front().and_then(|it| it.work.as_ref().ok());
-        let is_for_load = first.is_some_and(|it| serves_load(source, it));
+        let first = self.first_command();
+        let is_for_load = first.is_some_and(|command| serves_load(source, command));
         let (replies, effects, obstacle) = self.execute_in_waves(source, is_for_load);
+        source.check_not_overtaken()?;
         if source.needs_listing.take() {
             return Err(Obstacle::Stop(Stop::NeedsListing));
+        }
+        if source.needs_worker.take() {
+            return Err(Obstacle::NeedsWorker);
         }
         let flushes_closed = effects.is_flush && self.closed.is_some();
         if source.has_found_closed.take() && !is_for_load || flushes_closed {
@@ -178,7 +187,7 @@ impl Run {
         is_for_load: bool,
     ) -> (Replies, Effects, Option<Obstacle>) {
         let mut environment = self.environment;
-        if is_for_load {
+        if is_for_load || self.may_write.is_err() {
             // With `expired` events on, an execution deletes the expired keys that it finds.
             environment.events = Events::NONE;
         }
@@ -192,20 +201,19 @@ impl Run {
         let pages = (&self.pages, pages_max);
         let mut execution =
             Execution::with_source(environment, self.database, source.clone(), pages);
+        execution.set_audience(self.script_settings.audience.clone());
         let (mut replies, mut obstacle, mut bytes) = (Replies::new(), None, self.bytes);
         replies.reserve(self.entries.len().min(GROUP_KEYS_MAX));
         source.begin_execution();
-        let first = self
-            .entries
-            .front()
-            .and_then(|entry| entry.work.as_ref().ok());
+        let first = self.first_command();
+
         let keys_of_first = first.map_or(0, |command| command.keys.len());
         if keys_of_first > 1 {
             // The following commands are probably alike.
             let expected = keys_of_first * self.entries.len();
             execution.reserve(expected.min(GROUP_KEYS_MAX + keys_of_first));
         }
-        if let Some(Ok(command)) = self.entries.front().map(|entry| &entry.work)
+        if let Some(command) = first
             && let Action::Write { content, .. } = &command.action
         {
             execution.load(&command.keys);
@@ -264,7 +272,7 @@ impl Run {
             bytes += reply_bytes(&reply) + weight_of(messages);
             // A batch has to record it, or the next sequencer would publish the messages again.
             let has_published = !messages.is_empty()
-                && program.is_some_and(Program::has_scripts)
+                && program.is_some_and(Program::may_publish)
                 && self.may_write.is_ok();
             let keys = command.keys.iter().filter(|_| command.is_read_command);
             let found = keys.map(|key| execution.expiry_of(key)).collect();
@@ -304,7 +312,7 @@ impl Run {
             return Ok(Allowance::BRIEF);
         }
         let allowance = match is_first {
-            true => Allowance::for_database(DATABASE_TIME_MAX),
+            true => Allowance::for_database(self.script_settings.time_max),
             false if self.scripts < SCRIPTS_MAX => Allowance::MODEST,
             false => return Err(Obstacle::Stop(Stop::Finished)),
         };
@@ -373,7 +381,7 @@ impl Run {
         }
         if self.may_write.is_err() && !effects.writes.is_empty() {
             // The commands have only found expired keys, which a later one deletes.
-            (effects.writes, effects.messages) = Default::default();
+            effects.writes.clear();
         }
         if effects.writes.is_empty() && !effects.messages.is_empty() {
             self.is_batch_due |= replies.iter().any(|(_, has_changed)| *has_changed);
@@ -427,7 +435,7 @@ impl Run {
 
     /// The version of the first command's key, if its client relies on that.
     fn version_found(&self, source: &Source) -> Option<Version> {
-        let command = self.entries.front()?.work.as_ref().ok()?;
+        let command = self.first_command()?;
         command.program().filter(|program| program.is_versioned())?;
         Some(source.get(command.keys.first()?)??.version)
     }

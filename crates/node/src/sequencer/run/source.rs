@@ -1,28 +1,32 @@
 //! Where the commands of a run find their keys: in its own writes, the overlay, and the store.
 
+mod totals;
+
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::search::{Catalog, KeyPage};
-use mds_commands::{DecodedTrees, Found, TreeName, is_page};
+use mds_commands::{DecodedTrees, Found, NotListed, TreeName, is_page};
 use mds_protocol::sequence::{Header, is_flushed, is_key};
-use mds_storage::store::{NoTotals, StoreReader};
-use mds_types::database::{PREFIX_BYTES, client_key, key_in, prefix, put_key_in};
-use mds_types::{Body, Hlc, Record, Version};
+use mds_storage::store::{MergedState, StoreReader};
+use mds_types::database::{PREFIX_BYTES, before_keys, client_key, key_in, prefix, put_key_in};
+use mds_types::{Body, Hlc, Record, Version, planted};
 
 use super::indexes::{Indexes, is_document};
 use super::writes::Writes;
-use super::{Entry, Overlay, Progress, ReadAhead};
+use super::{Entry, Obstacle, Overlay, Progress, ReadAhead, Stop};
 use crate::loading::covers;
-use crate::sequencer::count::{KeyCount, Step};
+use crate::sequencer::count::KeyCount;
 use crate::sequencer::first_batch::has_expired_before;
 use crate::sequencer::overlay::HashedKey;
 
-/// The records and bytes that one step of a count reads from the store, at most.
-pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
-const COUNT_STEP_BYTES: usize = 1024 * 1024;
+/// A database with fewer keys is read for its size, so that expired keys do not count.
+pub(super) const SMALL_KEYS: usize = 1_024;
+
+/// The bytes that one step of a scan reads from the store, at most.
+const SCAN_STEP_BYTES: usize = 1024 * 1024;
 
 /// The records that one step of building a search index reads, at most.
 const BUILD_STEP_RECORDS: usize = 256;
@@ -51,6 +55,8 @@ pub(in crate::sequencer) struct Known {
     legacy_stamp: Hlc,
     /// Keys that read as deleted and still need a tombstone, such as those from before that flush.
     missing_tombstones: BTreeSet<Bytes>,
+    /// In a run on the own copy, later records of the store are not at hand.
+    visible_top: Option<Hlc>,
 }
 
 impl Known {
@@ -68,6 +74,21 @@ impl Known {
             legacy_stamp: head.legacy_stamp,
             ..Known::default()
         }
+    }
+
+    /// The state of the store alone, after one of its batches.
+    pub(super) fn of_merged(state: &MergedState) -> Known {
+        let mut known = Known {
+            flushed: state.flushed,
+            legacy_stamp: state.legacy_stamp,
+            visible_top: (!planted!(OwnCopyMixesBatches)).then_some(state.top),
+            ..Known::default()
+        };
+        known.count.keys = state.keys;
+        if state.has_indexes {
+            known.indexes = Indexes::Unread;
+        }
+        known
     }
 
     /// Whether a stored record is included in the number of keys.
@@ -111,6 +132,11 @@ pub(super) struct Source {
     /// See [`Run::listing`](super::Run::listing), and whether the execution has missed it.
     listing: Option<Option<Arc<BTreeSet<Bytes>>>>,
     pub needs_listing: Cell<bool>,
+    /// A script on the data thread has wanted to list keys.
+    pub needs_worker: Cell<bool>,
+    /// See [`Known::visible_top`], and whether such a record was met.
+    visible_top: Option<Hlc>,
+    is_overtaken: Cell<bool>,
     /// So many of the last commands have keys that were not prefetched.
     unprefetched: Cell<usize>,
     /// Memory for the stored form of a key.
@@ -129,6 +155,8 @@ impl Source {
     ) -> Source {
         Source {
             database,
+            visible_top: known.visible_top,
+            is_overtaken: Cell::new(false),
             known: RefCell::new(known),
             store,
             unverified,
@@ -144,6 +172,7 @@ impl Source {
             has_found_closed: Cell::new(false),
             listing,
             needs_listing: Cell::new(false),
+            needs_worker: Cell::new(false),
             unprefetched: Cell::new(usize::MAX),
             stored_key: RefCell::default(),
         }
@@ -200,7 +229,7 @@ impl Source {
     /// Whether a key is in the count. `None` if that is not at hand.
     pub(super) fn counts(&self, key: &[u8]) -> Option<bool> {
         let known = self.known.borrow();
-        if !known.count.is_kept() || is_page(key.get(PREFIX_BYTES..)?) {
+        if known.count.keys.is_none() || is_page(key.get(PREFIX_BYTES..)?) {
             return Some(false);
         }
         let counts = |record: &Record| known.is_counted(record);
@@ -235,24 +264,14 @@ impl Source {
         keys.map(counts).collect()
     }
 
-    /// Whether the totals of the store contradict the number of keys, or cannot check it. Totals
-    /// that are being replayed are left to the next check.
-    pub(super) fn needs_count(&self) -> bool {
-        let agrees = (self.store.as_ref()).map(|store| store.agrees_with_batch(self.database));
-        !matches!(agrees, Some(Ok(true) | Err(NoTotals::Replaying)))
-    }
-
-    /// Counts the next keys after this one. `None` if the store cannot be read.
-    pub(super) fn count_step(&self, after: &Bytes, now_ms: u64) -> Option<Step> {
-        let mut step = Step::default();
+    /// The keys that have not expired. `None` if one step of a scan cannot read all records.
+    pub(super) fn visible_keys_if_small(&self, now_ms: u64) -> Option<u64> {
         let known = self.known.borrow();
-        step.end = self.scan(after, COUNT_STEP_RECORDS, &mut |record| {
-            if known.is_counted(record) {
-                step.keys += 1;
-                step.expired += u64::from(record.visible_value(now_ms).is_none());
-            }
+        let mut keys = 0;
+        let end = self.scan(&before_keys(self.database), SMALL_KEYS, &mut |record| {
+            keys += u64::from(known.is_counted(record) && record.is_visible_key(now_ms));
         })?;
-        Some(step)
+        end.is_none().then_some(keys)
     }
 
     /// Visits the current records after a key. Returns the last key of their range, unless that
@@ -267,8 +286,14 @@ impl Source {
         let known = self.known.borrow();
         let prefix = prefix(self.database);
         let partition = store.partition_of(&prefix);
-        let scan = || store.scan_page(partition, Some(after), records_max, COUNT_STEP_BYTES);
+        let scan = || store.scan_page(partition, Some(after), records_max, SCAN_STEP_BYTES);
         let (stored, has_more) = self.worker.as_ref()?.switched(scan).ok()?;
+        let mut own = stored
+            .iter()
+            .filter(|record| record.key.starts_with(&prefix));
+        if own.any(|record| self.is_later(record)) {
+            return None;
+        }
         let last = stored.last().filter(|_| has_more).map(|it| &it.key);
         let end = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
         let is_within = |record: &&Record| end.is_none_or(|end| record.key <= end);
@@ -284,6 +309,46 @@ impl Source {
             .filter(|record| record.key.starts_with(&prefix))
             .for_each(visit);
         Some(end.map(|key| Bytes::copy_from_slice(key)))
+    }
+
+    /// The next keys whose records pass a test. `None` if the store cannot be read here.
+    fn stored_from(&self, first: &Bytes, passes: &dyn Fn(&Record) -> bool) -> Option<KeyPage> {
+        let mut keys = Vec::new();
+        let flushed = self.known.borrow().flushed;
+        let mut add = |record: &Record| {
+            if passes(record) && !is_flushed(record, flushed) {
+                keys.push(client_key(&record.key));
+            }
+        };
+        self.get_stored(first)?.iter().for_each(&mut add);
+        let last = self.scan(first, BUILD_STEP_RECORDS, &mut add)?;
+        // The next range begins with the last key again, or behind the tree that it belongs to.
+        let last = last.as_ref().map(client_key);
+        let next = last.map(|last| TreeName::of_page(&last).map_or(last, |(tree, _)| tree.end()));
+        Some(KeyPage { keys, next })
+    }
+
+    /// A listed key may have been deleted since, so each is fetched.
+    fn existing_among_listed(&self, first: &Bytes, now_ms: u64) -> Result<KeyPage, NotListed> {
+        let Some(mut page) = self.listed_from(first) else {
+            return Err(if self.needs_listing.get() {
+                NotListed::Later
+            } else {
+                NotListed::Failed
+            });
+        };
+        page.keys.retain(|key| {
+            let stored = key_in(self.database, key);
+            let record = self.get(&stored);
+            // The run is repeated with these records.
+            self.guessed
+                .borrow_mut()
+                .extend(record.is_none().then_some(stored));
+            record
+                .flatten()
+                .is_some_and(|record| record.is_visible_key(now_ms))
+        });
+        Ok(page)
     }
 
     /// The next keys that a majority has listed, for a store with a gap. `None` if it has too many.
@@ -305,10 +370,26 @@ impl Source {
     }
 
     fn read(&self, key: &[u8]) -> Option<Option<Record>> {
-        match self.read_ahead() {
+        let record = match self.read_ahead() {
             Some(mut read_ahead) => read_ahead.get(key),
             None => self.store.as_ref()?.get_without_waiting(key),
+        };
+        record.filter(|record| !record.as_ref().is_some_and(|record| self.is_later(record)))
+    }
+
+    /// Whether a record of the store is of a later batch than the run may see.
+    fn is_later(&self, record: &Record) -> bool {
+        let is_later = self.visible_top.is_some_and(|top| record.version.hlc > top);
+        self.is_overtaken.update(|was| was || is_later);
+        is_later
+    }
+
+    /// Stops a run whose current commands have met such a record.
+    pub(super) fn check_not_overtaken(&self) -> Result<(), Obstacle> {
+        if self.is_overtaken.get() {
+            return Err(Obstacle::Stop(Stop::StoreChanged));
         }
+        Ok(())
     }
 
     pub(super) fn read_ahead(&self) -> Option<RefMut<'_, ReadAhead>> {
@@ -334,7 +415,7 @@ impl Source {
     fn remember_if_counted(&self, key: &Bytes, record: Option<&Record>) {
         let known = self.known.borrow();
         let mut counted_keys = self.counted_keys.borrow_mut();
-        if known.count.is_kept() && !is_page(key) && counted_keys.len() < REMEMBERED_KEYS_MAX {
+        if known.count.keys.is_some() && !is_page(key) && counted_keys.len() < REMEMBERED_KEYS_MAX {
             let is_counted = record.is_some_and(|record| known.is_counted(record));
             counted_keys.push((key.clone(), is_counted));
         }
@@ -395,7 +476,7 @@ impl Source {
     pub(super) fn write(&self, record: Record, existed: bool) {
         let known = &mut *self.known.borrow_mut();
         let change = i64::from(is_key(&record)) - i64::from(existed);
-        known.count.add(&record.key, change);
+        known.count.add(change);
         if !known.missing_tombstones.is_empty() {
             known.missing_tombstones.remove(&record.key);
         }
@@ -460,19 +541,33 @@ impl mds_commands::Source for Source {
         if self.store.is_none() {
             return self.listed_from(&first);
         }
-        let mut keys = Vec::new();
-        let flushed = self.known.borrow().flushed;
-        let mut add = |record: &Record| {
-            if is_document(record) && !is_flushed(record, flushed) {
-                keys.push(client_key(&record.key));
-            }
+        self.stored_from(&first, &is_document)
+    }
+
+    fn keys_from(&self, start: &[u8], first: &[u8], now_ms: u64) -> Result<KeyPage, NotListed> {
+        (self.has_found_closed).update(|has_found| has_found || self.is_loading(start));
+        let first = key_in(self.database, first);
+        let mut page = if self.store.is_none() {
+            self.existing_among_listed(&first, now_ms)?
+        } else if self.is_brief {
+            self.needs_worker.set(true);
+            return Err(NotListed::Later);
+        } else {
+            let is_there = |record: &Record| record.is_visible_key(now_ms);
+            self.stored_from(&first, &is_there)
+                .ok_or(NotListed::Failed)?
         };
-        self.get_stored(&first)?.iter().for_each(&mut add);
-        let last = self.scan(&first, BUILD_STEP_RECORDS, &mut add)?;
-        // The next range begins with the last key again, or behind the tree that it belongs to.
-        let last = last.as_ref().map(client_key);
-        let next = last.map(|last| TreeName::of_page(&last).map_or(last, |(tree, _)| tree.end()));
-        Some(KeyPage { keys, next })
+        page.keys.retain(|key| key.starts_with(start));
+        page.next.take_if(|next| !next.starts_with(start));
+        Ok(page)
+    }
+
+    fn key_count(&self) -> Option<u64> {
+        self.count().keys.filter(|keys| *keys >= SMALL_KEYS as u64)
+    }
+
+    fn cursor_after(&self, key: &[u8]) -> u64 {
+        mds_dynamo::listing::database_cursor(key)
     }
 
     fn is_loading(&self, prefix: &[u8]) -> bool {

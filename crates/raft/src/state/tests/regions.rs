@@ -136,20 +136,17 @@ fn a_forced_new_cluster_drops_the_region_that_it_has_lost() {
 
 #[test]
 fn values_without_regions_keep_the_bytes_of_the_releases() {
-    let config = postcard::to_stdvec(&ClusterConfig::default()).unwrap();
+    let config = postcard::to_vec(&ClusterConfig::default()).unwrap();
     assert_eq!(config, [0x80, 2, 3, 2, 2, 1, 1]);
     let mut info = MemberInfo {
         zone: "a".to_owned(),
         weight: 100,
         ..MemberInfo::default()
     };
-    assert_eq!(
-        postcard::to_stdvec(&info).unwrap(),
-        [0, 0, 0, 0, 1, b'a', 100]
-    );
+    assert_eq!(postcard::to_vec(&info).unwrap(), [0, 0, 0, 0, 1, b'a', 100]);
     info.region = "eu".to_owned();
     assert_eq!(
-        postcard::from_bytes(&postcard::to_stdvec(&info).unwrap()),
+        postcard::from_bytes(&postcard::to_vec(&info).unwrap()),
         Ok(info)
     );
 }

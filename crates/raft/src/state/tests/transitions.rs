@@ -5,6 +5,7 @@ use mds_types::sweep;
 use mds_types::{Hlc, RequestId};
 
 use super::*;
+use crate::binary;
 
 fn node(n: u64) -> NodeId {
     NodeId(n)
@@ -395,7 +396,7 @@ fn what_older_versions_wrote_is_read() {
         topology: state.topology.clone(),
         members: state.members.clone(),
     };
-    let bytes = postcard::to_extend(&old, vec![1]).unwrap();
+    let bytes = binary::with_prefix(&[1], &old).unwrap();
     let mut read = ClusterState::decode(&bytes).unwrap();
     assert_eq!(read, state);
     // Command 3, epoch 2: as it lies in old logs.
@@ -667,5 +668,76 @@ proptest! {
         // Whatever came before, a change that everybody answers to comes to its end.
         finish(&mut state);
         prop_assert!(state.is_settled());
+    }
+}
+
+#[test]
+fn the_ring_takes_the_zones_that_the_members_have_announced() {
+    let mut state = settled(4, 4);
+    let planned = PlannedChange {
+        rezones: true,
+        ..PlannedChange::default()
+    };
+    let rezone = |request| Command::BeginPlanned(RequestId(request), planned.clone());
+    assert!(matches!(state.apply(&rezone(1)), Response::Refused(_)));
+    let before = state.topology.clone();
+    state.members.get_mut(&node(2)).unwrap().info.zone = "rack-b".to_owned();
+    for _ in 0..2 {
+        assert_eq!(state.apply(&rezone(2)), Response::Done);
+    }
+    assert_eq!(state.topology.members, before.members);
+    assert_eq!(
+        ClusterState::decode(&state.encode().unwrap()).unwrap(),
+        state
+    );
+    finish(&mut state);
+    let zone_of = |number| &state.topology.member(node(number)).unwrap().zone;
+    assert_eq!(zone_of(2), "rack-b");
+    assert_eq!(*zone_of(1), before.member(node(1)).unwrap().zone);
+}
+
+#[test]
+fn a_planned_change_is_refused_once_the_ring_has_changed() {
+    let mut state = settled(3, 5);
+    let ring_version = Some(state.topology.version);
+    let planned = |number: u64| {
+        let planned = PlannedChange {
+            ring_version,
+            ..join([number]).into()
+        };
+        Command::BeginPlanned(RequestId(number.into()), planned)
+    };
+    assert_eq!(state.apply(&planned(4)), Response::Done);
+    assert!(matches!(state.apply(&planned(5)), Response::Refused(_)));
+    finish(&mut state);
+    assert!(matches!(state.apply(&planned(5)), Response::Refused(_)));
+    assert_eq!(state.apply(&planned(4)), Response::Done, "a repetition");
+}
+
+#[test]
+fn a_joiner_inherits_a_seed_from_level_16_on_and_no_seed_is_used_twice() {
+    for (level, placed_as) in [(15, None), (16, Some(node(2)))] {
+        let mut state = settled(4, 6);
+        state.level = mds_types::FeatureLevel(level);
+        for (old, new) in [(2, 5), (5, 6)] {
+            let change = RingChange {
+                leave: nodes([old]),
+                ..join([new])
+            };
+            assert_eq!(state.apply(&begin(new.into(), change)), Response::Done);
+            finish(&mut state);
+            assert_eq!(
+                state.topology.member(node(new)).unwrap().placed_as,
+                placed_as
+            );
+        }
+        assert_eq!(state.apply(&begin(7, join([2]))), Response::Done);
+        finish(&mut state);
+        let seeds = BTreeSet::from_iter(state.topology.members.iter().map(TopologyMember::seed));
+        assert_eq!(seeds.len(), 5);
+        assert_eq!(
+            ClusterState::decode(&state.encode().unwrap()).unwrap(),
+            state
+        );
     }
 }

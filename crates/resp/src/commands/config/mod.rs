@@ -8,6 +8,7 @@
 //! 2. Every setting accepts the value that it has, so a client can restore what it has read.
 //! 3. If one pair of a `CONFIG SET` is refused, none is applied.
 
+mod changes;
 mod eviction;
 mod settings;
 mod tuning;
@@ -19,6 +20,8 @@ use std::time::Duration;
 use mds_commands::{Args, Events, Reply, glob};
 use mds_node::front::KEEPALIVE;
 
+pub(crate) use self::changes::Changes;
+use self::changes::LocalChange;
 pub use self::eviction::Maxmemory;
 pub(super) use self::eviction::maxmemory;
 use self::settings::SETTINGS;
@@ -26,6 +29,8 @@ use self::tuning::Choice;
 pub(crate) use self::tuning::Tuning;
 use super::{Action, Call, Planned, acl, ok, reply, shown};
 use crate::limits::output::OutputLimits;
+use crate::pipeline::action::AfterErrand;
+use crate::rdb_file::RdbFile;
 use crate::settings::ClientSettings;
 use crate::shared::Shared;
 
@@ -39,6 +44,7 @@ pub(crate) struct Config {
     pub(crate) output_limits: OutputLimits,
     /// What clients have chosen, by database.
     pub(crate) maxmemory: BTreeMap<Option<u8>, Maxmemory>,
+    pub(crate) rdb_file: RdbFile,
     tuning: Tuning,
 }
 
@@ -50,6 +56,7 @@ impl Config {
             keepalive: Some(KEEPALIVE),
             output_limits: OutputLimits::default(),
             maxmemory: BTreeMap::new(),
+            rdb_file: RdbFile::default(),
             tuning: Tuning::default(),
         }
     }
@@ -58,13 +65,15 @@ impl Config {
 const PASSWORD: &str = "requirepass";
 
 /// Settings of Redis that `CONFIG GET` omits, because any value would mislead.
-const WITHOUT_VALUE: [&str; 4] = ["dir", "dbfilename", "appendfilename", "appenddirname"];
+const WITHOUT_VALUE: [&str; 2] = ["appendfilename", "appenddirname"];
 
 /// A valid new value.
 enum Change {
     /// Of this node's front-end.
-    Local(Box<dyn FnOnce(&mut Shared)>),
+    Local(LocalChange),
     Events(Events),
+    /// `busy-reply-threshold`, which all nodes take.
+    ScriptTime(u64),
     /// `maxmemory`.
     Limit(u64),
     /// `maxmemory-policy`.
@@ -117,7 +126,9 @@ fn set(call: &mut Call<'_>) -> Planned {
     if call.len() == 4 && call.is(2, PASSWORD) {
         return Ok(acl::require_password(call.arg(3)));
     }
-    let (mut local, mut events, mut limit, mut policy) = (Vec::new(), None, None, None);
+    let mut changes = Changes::default();
+    let mut limit = None;
+    let mut policy = None;
     let mut names = BTreeSet::new();
     for index in (2..call.len()).step_by(2) {
         let name = shown(call.arg(index)).to_ascii_lowercase();
@@ -126,22 +137,22 @@ fn set(call: &mut Call<'_>) -> Planned {
         }
         match change_of(call, &name, call.arg(index + 1))? {
             None => {}
-            Some(Change::Local(apply)) => local.push(apply),
-            Some(Change::Events(chosen)) => events = Some(chosen),
+            Some(Change::Local(apply)) => changes.local.push(apply),
+            Some(Change::Events(chosen)) => changes.events = Some(chosen),
+            Some(Change::ScriptTime(ms)) => changes.script_time_ms = Some(ms),
             Some(Change::Limit(bytes)) => limit = Some(bytes),
             Some(Change::Policy(name)) => policy = Some(name),
         }
     }
-    let resize = eviction::choose(call, limit, policy)?;
-    // The cluster may still refuse it, and the other changes could not be taken back then.
-    if resize.is_some() && (events.is_some() || !local.is_empty()) {
-        let why = "it can be combined only with maxmemory-policy";
-        return Err(failed("maxmemory", why));
-    }
-    local.into_iter().for_each(|apply| apply(call.shared));
-    resize
-        .or(events.map(Action::ChooseEvents))
-        .map_or_else(ok, Ok)
+    let (chosen, errand) = eviction::choose(call, limit, policy)?;
+    let database = call.conn.space.database();
+    changes.local.push(Box::new(move |shared| {
+        shared.config.maxmemory.insert(database, chosen);
+    }));
+    Ok(match errand {
+        Some(errand) => Action::Errand(errand, AfterErrand::Configure(Box::new(changes))),
+        None => Action::Configure(Box::new(changes)),
+    })
 }
 
 /// What one pair of `CONFIG SET` changes; none if the setting has that value and cannot change.
@@ -156,7 +167,7 @@ fn change_of(
         return Ok(Some(Change::Local(Box::new(keep))));
     }
     if WITHOUT_VALUE.contains(&name) {
-        let why = "there are no RDB or AOF files: the node stores its data in data_dir";
+        let why = "there is no AOF: the node stores its data in data_dir";
         return Err(failed(name, why));
     }
     let Some(setting) = SETTINGS.iter().find(|it| it.names.contains(&name)) else {

@@ -19,6 +19,8 @@ const KEEPALIVE_S_MAX: i64 = 32_767;
 /// Percentiles that `INFO latencystats` can show, at most.
 const PERCENTILES_MAX: usize = 32;
 
+const ONLY_AT_START: &str = "it is an option of `mydatastore start`";
+
 type Parsed = Result<Change, String>;
 
 pub(super) struct Setting {
@@ -43,6 +45,8 @@ pub(super) const SETTINGS: &[Setting] = settings! {
         |_, _| immutable("it follows the node's setting fsync");
     "appendonly": |_| "yes",
         |_, _| immutable("every write goes to the WAL; see the node's settings fsync and engine");
+    "busy-reply-threshold" | "lua-time-limit":
+        |call| call.shared.config.settings.busy_reply_threshold_ms, script_time;
     "client-output-buffer-limit": |call| call.shared.config.output_limits, output_limits;
     "cluster-enabled": |call| yes_or_no(call.is_cluster()),
         |_, _| immutable("it depends on the port: see resp_listen and single_listen");
@@ -61,6 +65,8 @@ pub(super) const SETTINGS: &[Setting] = settings! {
     "daemonize": |_| "no", |_, _| immutable("a node always runs in the foreground");
     "databases": |call| if call.is_cluster() { 1 } else { DATABASE_COUNT },
         |_, _| immutable("the number of databases is fixed");
+    "dbfilename": |call| call.shared.config.rdb_file.name, |_, _| immutable(ONLY_AT_START);
+    "dir": |call| call.shared.config.rdb_file.dir, |_, _| immutable(ONLY_AT_START);
     "latency-monitor-threshold": |call| call.shared.stats.spikes.threshold_ms,
         |_, text| number(text, 0..=i64::MAX, |it, ms| it.stats.spikes.threshold_ms = ms as u64);
     "latency-tracking": |call| yes_or_no(call.shared.stats.tracks_latency), latency_tracking;
@@ -70,7 +76,8 @@ pub(super) const SETTINGS: &[Setting] = settings! {
     "maxmemory-clients": |call| call.shared.memory.untaken_bytes_max,
         |_, _| immutable("it follows the node's setting resp_untaken_bytes_max");
     "maxmemory-policy": |call| maxmemory(call).policy, policy;
-    "min-replicas-to-write" | "min-slaves-to-write": |_| 0,
+    "min-replicas-to-write" | "min-slaves-to-write":
+        |call| call.shared.config.settings.replicas_min,
         |_, _| immutable("every write waits for W replicas; see `mydatastore quorums`");
     "notify-keyspace-events": |call| call.core.events(), events;
     "port": |call| call.port(), |_, _| immutable("see resp_listen and single_listen");
@@ -81,7 +88,7 @@ pub(super) const SETTINGS: &[Setting] = settings! {
     PASSWORD: |call| if call.shared.users.is_open() { "" } else { "(hidden)" },
         |_, _| Err("it cannot be combined with other settings".to_owned());
     "save": |_| "",
-        |_, _| immutable("no RDB files are written, because every write goes to the WAL");
+        |_, _| immutable("every write goes to the WAL; BGSAVE writes an RDB file");
     "tcp-keepalive": |call| seconds(call.shared.config.keepalive),
         |_, text| number(text, 0..=KEEPALIVE_S_MAX, |it, s| it.config.keepalive = duration(s));
     "timeout": |call| seconds(call.shared.config.settings.idle_max),
@@ -163,6 +170,13 @@ fn maxclients(call: &Call<'_>, text: &str) -> Parsed {
     let range = 1..=call.shared.config.settings.clients_max as i64;
     let change = number(text, range, |it, n| it.config.clients_max = n as usize);
     change.map_err(|why| format!("{why}: a higher limit needs the setting resp_connections_max"))
+}
+
+fn script_time(_: &Call<'_>, text: &str) -> Parsed {
+    let ms = text
+        .parse()
+        .map_err(|_| "argument couldn't be parsed into an integer")?;
+    Ok(Change::ScriptTime(ms))
 }
 
 fn policy(_: &Call<'_>, text: &str) -> Parsed {

@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 const SETTINGS: &[(&str, &str)] = &[
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
-    // When Redis begins to answer `BUSY` during a script. Here no script blocks the node.
-    ("busy-reply-threshold", "5000"),
     ("dynamic-hz", "yes"),
     ("hash-max-listpack-entries", "512"),
     ("hash-max-listpack-value", "64"),
@@ -39,10 +37,7 @@ const SETTINGS: &[(&str, &str)] = &[
 
 /// The name that a setting had before Redis 7, which may be the same.
 fn former_name(name: &str) -> String {
-    match name {
-        "busy-reply-threshold" => "lua-time-limit".to_owned(),
-        _ => name.replace("listpack", "ziplist"),
-    }
+    name.replace("listpack", "ziplist")
 }
 
 /// See the module's chapter.

@@ -25,6 +25,7 @@ pub(super) struct QueuedFlush {
 impl Queue {
     /// Notes the flush that is about to be deferred.
     pub(super) fn note_flush(&mut self, call: &Call<'_>, spec: &Spec) {
+        self.order_listings();
         // A deferred command that reads keys has to see those from before the flush.
         if self.is_cluster || self.looking.is_some() {
             self.flushing = Some(spec.name);

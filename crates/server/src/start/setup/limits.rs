@@ -5,8 +5,10 @@
 //! 1. A `volatile` policy is turned on only when the cluster is created, or by an edit. Releases up
 //!    to 0.4.0 accepted the option and evicted nothing, so an upgrade with the same options must
 //!    not begin to delete keys.
-//! 2. In a cluster of several nodes, an edit sets no limit where a command has overruled the
-//!    earlier options. An edit that ends eviction ends it everywhere.
+//! 2. Options make no database evict where a command has removed its limit or set a cap. Of any
+//!    other limit of a command, an edit may end the eviction of keys without a TTL, or all
+//!    eviction, and raise the size. Only a single node also lowers it.
+//! 3. Leaving the options out removes the limits that they have set.
 
 use mds_cluster::ClusterView;
 use mds_node::front::Errand;
@@ -34,6 +36,27 @@ pub(in crate::start) struct Limits {
 }
 
 impl Limits {
+    /// As a value of the cluster's history: the size, and three flags below it.
+    pub(super) fn encode(limits: Option<Limits>) -> u64 {
+        limits.map_or(0, |limits| {
+            let bytes = limits.bytes_max.unwrap_or(0).min(u64::MAX >> 3);
+            let has_size = u64::from(limits.bytes_max.is_some());
+            (bytes << 3) | (has_size << 2) | (u64::from(limits.is_volatile) << 1) | 1
+        })
+    }
+
+    /// Whether any database has the limit that they ask for.
+    pub(super) fn are_in_force(self, view: &ClusterView) -> bool {
+        (0..DATABASE_COUNT).any(|database| view.limit_of(database) == self.limit())
+    }
+
+    pub(super) fn decode(value: u64) -> Option<Limits> {
+        (value & 1 != 0).then(|| Limits {
+            bytes_max: (value & 4 != 0).then_some(value >> 3),
+            is_volatile: value & 2 != 0,
+        })
+    }
+
     fn limit(self) -> Limit {
         let policy = if self.is_volatile {
             EvictionPolicy::Volatile
@@ -51,15 +74,44 @@ struct Plan {
     ignored: Vec<&'static str>,
 }
 
-/// `last`: the limits of the node's last start, if that has left a record.
-fn plan(
-    limits: Limits,
-    last: Option<Option<Limits>>,
-    view: &ClusterView,
-    is_founder: bool,
-) -> Plan {
-    let is_edited = last.is_some_and(|last| last != Some(limits));
-    let replaced = last.flatten().and_then(Limits::limit);
+/// What the options have asked for before this start.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum LastStart {
+    /// There is no record of it.
+    Unknown,
+    Without,
+    With(Limits),
+}
+
+impl LastStart {
+    pub(super) fn of(limits: Option<Limits>) -> LastStart {
+        limits.map_or(LastStart::Without, LastStart::With)
+    }
+
+    fn limit(self) -> Limit {
+        match self {
+            LastStart::With(limits) => limits.limit(),
+            LastStart::Unknown | LastStart::Without => None,
+        }
+    }
+}
+
+fn plan_without_options(last: LastStart, view: &ClusterView) -> Plan {
+    let was_set =
+        |database: &u8| last.limit().is_some() && view.limit_of(*database) == last.limit();
+    Plan {
+        changes: (0..DATABASE_COUNT)
+            .filter(was_set)
+            .map(|database| (database, None))
+            .collect(),
+        ignored: Vec::new(),
+    }
+}
+
+fn plan(limits: Limits, last: LastStart, view: &ClusterView, is_founder: bool) -> Plan {
+    let is_repeated = last == LastStart::With(limits);
+    let is_edited = last != LastStart::Unknown && !is_repeated;
+    let replaced = last.limit();
     let may_begin_volatile = is_founder || is_edited;
     // In a larger cluster, commands have set the limits. They stay when it shrinks to one node.
     let has_always_been_alone = view.members.len() == 1 && !view.has_lost_members;
@@ -73,15 +125,36 @@ fn plan(
             Some(limit) if may_begin_volatile || volatile.is_some() => Some(limit),
             _ => volatile,
         };
-        let follows_edit = is_edited && (wanted.is_none() || present == replaced);
         if wanted == present {
             continue;
         }
-        if is_founder || has_always_been_alone || follows_edit {
-            plan.changes.push((database, wanted));
-        } else {
-            is_any_kept = true;
+        let follows_options = present == replaced && !view.size_caps.contains_key(&database);
+        let applied = match present.zip(wanted) {
+            _ if is_founder => wanted,
+            _ if has_always_been_alone && (last == LastStart::Unknown || wanted.is_none()) => {
+                wanted
+            }
+            _ if !is_edited => present,
+            _ if follows_options || wanted.is_none() => wanted,
+            // A command has set this limit.
+            Some(((bytes, policy), (new_bytes, new_policy))) => Some((
+                if has_always_been_alone && policy == new_policy {
+                    new_bytes
+                } else {
+                    bytes.max(new_bytes)
+                },
+                if limits.is_volatile {
+                    new_policy
+                } else {
+                    policy
+                },
+            )),
+            None => present,
+        };
+        if applied != present {
+            plan.changes.push((database, applied));
         }
+        is_any_kept |= applied != wanted;
     }
     if is_any_kept {
         plan.ignored.push(KEPT);
@@ -98,12 +171,15 @@ fn plan(
 /// Applies the options through a node that serves. Returns a sentence for each ignored one.
 pub(super) async fn apply(
     limits: Option<Limits>,
-    last: Option<Option<Limits>>,
+    last: LastStart,
     handle: &NodeHandle,
     is_founder: bool,
 ) -> Result<Vec<&'static str>, String> {
-    let planned = limits.map(|limits| plan(limits, last, &handle.view(), is_founder));
-    let Plan { changes, ignored } = planned.unwrap_or_default();
+    let view = handle.view();
+    let Plan { changes, ignored } = match limits {
+        Some(limits) => plan(limits, last, &view, is_founder),
+        None => plan_without_options(last, &view),
+    };
     for (database, limit) in changes {
         let errand = Errand::SetBound {
             database,
@@ -152,15 +228,21 @@ mod tests {
             bytes_max,
             is_volatile: false,
         };
-        let last = Some(Some(all_keys(Some(100))));
+        let last = LastStart::With(all_keys(Some(100)));
         let mut view = cluster(3);
         view.bounds = [(2, 100), (3, 900)].into();
         let planned = |limits| plan(limits, last, &view, false);
         assert_eq!(planned(all_keys(Some(100))).changes, []);
         assert_eq!(planned(all_keys(None)).changes, [(2, None), (3, None)]);
         let resized = planned(volatile(Some(500)));
-        assert_eq!(resized.changes, [(2, WANTED)]);
+        let only_policy = Some((900, EvictionPolicy::Volatile));
+        assert_eq!(resized.changes, [(2, WANTED), (3, only_policy)]);
         assert_eq!(resized.ignored, [KEPT]);
+        let raised = all_keys(Some(1_000));
+        assert_eq!(
+            planned(raised).changes,
+            [(2, raised.limit()), (3, raised.limit())]
+        );
     }
 
     #[test]
@@ -169,8 +251,8 @@ mod tests {
         for members in [1, 3] {
             let view = cluster(members);
             let all = Vec::from_iter((0..DATABASE_COUNT).map(|database| (database, WANTED)));
-            assert_eq!(plan(setup, None, &view, true).changes, all);
-            let existing = plan(setup, None, &view, false);
+            assert_eq!(plan(setup, LastStart::Unknown, &view, true).changes, all);
+            let existing = plan(setup, LastStart::Unknown, &view, false);
             assert_eq!(
                 (existing.changes, existing.ignored),
                 (vec![], vec![NOT_TURNED_ON])
@@ -183,14 +265,53 @@ mod tests {
         let mut view = cluster(1);
         view.bounds = [(2, 500), (3, 900), (4, 500)].into();
         view.volatile_databases = [2, 3].into();
-        let changes = |bytes_max| plan(volatile(bytes_max), None, &view, false).changes;
+        let changes =
+            |bytes_max| plan(volatile(bytes_max), LastStart::Unknown, &view, false).changes;
         assert_eq!(changes(Some(500)), [(3, WANTED), (4, None)]);
         assert_eq!(changes(None), [(4, None)]);
         let mut survivor = view.clone();
         survivor.has_lost_members = true;
-        assert_eq!(plan(volatile(None), None, &survivor, false).ignored, [KEPT]);
+        assert_eq!(
+            plan(volatile(None), LastStart::Unknown, &survivor, false).ignored,
+            [KEPT]
+        );
         view.members = cluster(3).members;
-        let member = plan(volatile(Some(500)), None, &view, false);
+        let member = plan(volatile(Some(500)), LastStart::Unknown, &view, false);
         assert_eq!((member.changes, member.ignored), (vec![], vec![KEPT]));
+    }
+
+    #[test]
+    fn a_restart_resumes_no_eviction_and_deleted_options_end_theirs() {
+        let limits = Limits {
+            bytes_max: Some(100),
+            is_volatile: false,
+        };
+        let last = LastStart::With(limits);
+        let mut view = cluster(1);
+        view.bounds = [(2, 100), (3, 900)].into();
+        let repeated = plan(limits, last, &view, false);
+        assert_eq!(repeated.changes, []);
+        assert_eq!(repeated.ignored, [KEPT]);
+        assert_eq!(plan_without_options(last, &view).changes, [(2, None)]);
+        assert_eq!(plan_without_options(LastStart::Without, &view).changes, []);
+    }
+
+    #[test]
+    fn an_edit_makes_no_database_evict_that_a_command_has_protected() {
+        for members in [1, 3] {
+            let mut view = cluster(members);
+            view.size_caps.insert(4, 900);
+            let changes = |last| plan(volatile(Some(500)), last, &view, false).changes;
+            assert_eq!(changes(LastStart::With(volatile(Some(100)))), []);
+            let added = changes(LastStart::Without);
+            assert!(added.contains(&(3, WANTED)) && !added.contains(&(4, WANTED)));
+        }
+    }
+
+    #[test]
+    fn the_history_keeps_the_options() {
+        for limits in [None, Some(volatile(None)), Some(volatile(Some(1 << 40)))] {
+            assert_eq!(Limits::decode(Limits::encode(limits)), limits);
+        }
     }
 }

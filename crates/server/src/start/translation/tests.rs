@@ -33,7 +33,7 @@ fn every_directive_is_used_or_reported() {
     for directive in parse(text, "redis.conf").unwrap() {
         assert!(report.contains(&directive.name), "{report}");
     }
-    assert!(report.contains("fsync): appendfsync, save"), "{report}");
+    assert!(report.contains("fsync): appendfsync"), "{report}");
     assert!(report.contains("unknown: some-future-option"), "{report}");
     assert!(!report.contains("Secret"), "{report}");
 }

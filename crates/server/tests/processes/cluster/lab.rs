@@ -1,16 +1,14 @@
 //! A lab of three real nodes, driven through the command line as a person would.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Condvar, Mutex};
-use std::time::{Duration, Instant};
 
 use mds_testkit::client::Client;
 use mds_testkit::faulty_disk::{self, FaultyDisk};
+pub(crate) use mds_testkit::process::PATIENCE;
+use mds_testkit::process::{Process, holds_within, http, metric_in};
 
 /// Labs that run at a time, at most. They mostly wait, for a node to start or to be missed, but
 /// each has three nodes or more, which share a disk.
@@ -29,18 +27,13 @@ static NEXT_OFFSET: AtomicU16 = AtomicU16::new(13_000);
 /// Numbers of ports that a lab has for itself.
 const PORTS: u16 = 10;
 
-/// Nothing that a healthy machine does takes this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-
 /// On a busy machine, a request can take longer than the default allows. The command line waits
 /// 15 s for an answer.
 const REQUEST_TIMEOUT_MS: &str = "10000";
 
 /// A running lab. Dropping it ends its processes.
 pub(crate) struct Lab {
-    child: Child,
-    /// What it prints.
-    lines: Receiver<String>,
+    process: Process,
     dir: PathBuf,
     kept: Option<tempfile::TempDir>,
     offset: u16,
@@ -104,12 +97,6 @@ pub(crate) fn program() -> Command {
         command.env("MYDATASTORE_IO_THREADS", "2");
     }
     command
-}
-
-/// Each look costs processor time, so a wait that has been long looks less often.
-fn rest_between_looks(began: Instant) {
-    let rest = began.elapsed() / 10;
-    std::thread::sleep(rest.clamp(Duration::from_millis(20), Duration::from_millis(250)));
 }
 
 fn next_offset() -> u16 {
@@ -195,24 +182,12 @@ impl Lab {
         arguments: &[&str],
     ) -> Lab {
         let turn = Turn::take();
-        let mut child = program
+        program
             .args(["lab", "--port-offset", &offset.to_string(), "--dir"])
             .arg(&dir)
-            .args(arguments)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the lab starts");
-        let out = BufReader::new(child.stdout.take().unwrap());
-        let (sender, lines) = channel();
-        // All that it says is read, so that its pipe never fills.
-        std::thread::spawn(move || {
-            for line in out.lines().map_while(Result::ok) {
-                let _ = sender.send(line);
-            }
-        });
+            .args(arguments);
         Lab {
-            child,
-            lines,
+            process: Process::spawn(&mut program),
             dir,
             kept,
             offset,
@@ -223,16 +198,8 @@ impl Lab {
 
     /// Waits until the lab prints a line with these words.
     pub(crate) fn says(&self, words: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let Ok(line) = self.lines.recv_timeout(left) else {
-                panic!("the lab never said `{words}`\n{}", self.logs());
-            };
-            if line.contains(words) {
-                return line;
-            }
-        }
+        let line = self.process.line_with(words);
+        line.unwrap_or_else(|| panic!("the lab never said `{words}`\n{}", self.logs()))
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -338,39 +305,8 @@ impl Lab {
 
     /// One HTTP request: status and body.
     pub(crate) fn http(&self, node: usize, method: &str, path: &str, body: &[u8]) -> (u16, String) {
-        self.try_http(node, method, path, body)
+        http(self.http_port(node), method, path, body)
             .unwrap_or_else(|error| panic!("node {node}: {error}\n{}", self.log(node)))
-    }
-
-    fn try_http(
-        &self,
-        node: usize,
-        method: &str,
-        path: &str,
-        body: &[u8],
-    ) -> std::io::Result<(u16, String)> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.http_port(node)))?;
-        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: {}\r\n\
-            \r\n",
-            body.len()
-        );
-        stream.write_all(head.as_bytes())?;
-        // A server that has seen enough may answer and close before it has read everything.
-        let _ = stream.write_all(body);
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        let status = answer
-            .split(' ')
-            .nth(1)
-            .and_then(|status| status.parse().ok());
-        let body = answer
-            .split_once("\r\n\r\n")
-            .map_or("", |(_, body)| body)
-            .to_owned();
-        Ok((status.unwrap_or(0), body))
     }
 
     pub(crate) fn status(&self, node: usize) -> serde_json::Value {
@@ -380,26 +316,24 @@ impl Lab {
     /// The sum of a metric over its labels.
     pub(crate) fn metric(&self, node: usize, name: &str) -> f64 {
         let (_, text) = self.http(node, "GET", "/metrics", b"");
-        let samples = text.lines().filter_map(|line| {
-            let rest = line.strip_prefix("mydatastore_")?.strip_prefix(name)?;
-            let is_whole_name = rest.starts_with(['{', ' ']);
-            is_whole_name.then(|| rest.rsplit(' ').next()?.parse::<f64>().ok())?
-        });
-        let samples: Vec<f64> = samples.collect();
-        assert!(!samples.is_empty(), "node {node} has no metric {name}");
-        samples.iter().sum()
+        metric_in(&text, name).unwrap_or_else(|| panic!("node {node} has no metric {name}"))
     }
 
     /// Waits until a node serves.
     pub(crate) fn wait_ready(&self, node: usize) {
-        let is_ready = || matches!(self.try_http(node, "GET", "/ready", b""), Ok((200, _)));
+        let is_ready = || {
+            matches!(
+                http(self.http_port(node), "GET", "/ready", b""),
+                Ok((200, _))
+            )
+        };
         self.wait_until(&format!("node {node} is ready"), is_ready);
     }
 
     /// Waits until a write through a node succeeds.
     pub(crate) fn wait_writable(&self, node: usize) {
         self.wait_until(&format!("node {node} takes writes"), || {
-            let written = self.try_http(node, "PUT", "/v1/kv/probe", b"v");
+            let written = http(self.http_port(node), "PUT", "/v1/kv/probe", b"v");
             matches!(written, Ok((200, _)))
         });
     }
@@ -413,30 +347,21 @@ impl Lab {
     /// Waits until all replicas hold the same, byte for byte.
     pub(crate) fn wait_equal(&self) {
         let node = format!("127.0.0.1:{}", self.http_port(1));
-        let began = Instant::now();
-        loop {
-            let (code, said) = mydatastore(&["digest", "--node", &node]);
-            if code == 0 {
-                return;
-            }
-            // What differs is what a reader of the failure wants to see first.
-            assert!(
-                began.elapsed() <= PATIENCE,
-                "replicas still differ after {PATIENCE:?}\n{said}\n{}",
-                self.logs()
-            );
-            rest_between_looks(began);
-        }
+        let mut digest = (0, String::new());
+        let are_equal = holds_within(PATIENCE, || {
+            digest = mydatastore(&["digest", "--node", &node]);
+            digest.0 == 0
+        });
+        assert!(are_equal, "replicas differ\n{}\n{}", digest.1, self.logs());
     }
 
-    pub(crate) fn wait_until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
-        let began = Instant::now();
-        while !is_so() {
-            if began.elapsed() > PATIENCE {
-                panic!("not so after {PATIENCE:?}: {what}\n{}", self.logs());
-            }
-            rest_between_looks(began);
-        }
+    pub(crate) fn wait_until(&self, what: &str, is_so: impl FnMut() -> bool) {
+        let has_held = holds_within(PATIENCE, is_so);
+        assert!(
+            has_held,
+            "not so after {PATIENCE:?}: {what}\n{}",
+            self.logs()
+        );
     }
 
     /// Starts a further process with a node's configuration, on ports `shift` above the node's; it
@@ -483,8 +408,7 @@ impl Lab {
 
     /// Kills the supervisor alone; its nodes run on.
     pub(crate) fn kill_supervisor(mut self) -> Left {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.process.kill();
         self.leave()
     }
 
@@ -495,8 +419,8 @@ impl Lab {
 
     /// Ctrl-C; everything has to end well, and the data stays.
     pub(crate) fn stop_and_keep(mut self) -> Left {
-        interrupt(self.child.id());
-        let status = self.child.wait().unwrap();
+        self.process.signal("INT");
+        let status = self.process.ending().expect("the lab ends");
         assert!(status.success(), "the lab ended with {status}");
         self.leave()
     }
@@ -511,16 +435,8 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        if self.child.try_wait().ok().flatten().is_none() {
-            interrupt(self.child.id());
-            let _ = self.child.wait();
-        }
+        // Only then does the supervisor stop its nodes.
+        self.process.signal("INT");
+        self.process.ending();
     }
-}
-
-/// SIGINT by the `kill` command, as a terminal would send it.
-fn interrupt(pid: u32) {
-    let _ = Command::new("kill")
-        .args(["-INT", &pid.to_string()])
-        .status();
 }

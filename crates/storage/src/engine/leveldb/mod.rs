@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 
 use self::handle::{Batch, Cursor, Handle};
 use self::purge::Purger;
@@ -56,7 +56,7 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 pub struct LevelDbEngine {
     path: PathBuf,
     /// `None` once closed. Calls hold the read side while they run.
-    handle: Arc<RwLock<Option<Handle>>>,
+    handle: Arc<RecursiveRwLock<Option<Handle>>>,
     purger: Purger,
     /// One change at a time, so that runs overwrite each other by arrival.
     changing: Mutex<()>,
@@ -76,7 +76,7 @@ impl LevelDbEngine {
         let handle = Handle::open(path, options.cache_bytes)?;
         sync_directory(path)?;
         sync_parent(path)?;
-        let handle = Arc::new(RwLock::new(Some(handle)));
+        let handle = Arc::new(RecursiveRwLock::new(Some(handle)));
         Ok(LevelDbEngine {
             path: path.to_owned(),
             purger: Purger::start(path.to_owned(), options.reserve, Arc::clone(&handle))?,
@@ -95,7 +95,7 @@ impl LevelDbEngine {
             return Err(EngineError::closed());
         }
         // Recursive, for a run may be read from this very engine while it is ingested.
-        let handle = self.handle.read_recursive();
+        let handle = self.handle.read();
         operation(handle.as_ref().ok_or_else(EngineError::closed)?)
     }
 
@@ -260,7 +260,7 @@ impl Engine for LevelDbEngine {
 
 /// It does not keep the database open.
 struct LevelDbSnapshot {
-    handle: Arc<RwLock<Option<Handle>>>,
+    handle: Arc<RecursiveRwLock<Option<Handle>>>,
     number: usize,
     /// A purge has removed nothing that the snapshot shows.
     purge_again: Box<dyn Fn() + Send + Sync>,
@@ -268,7 +268,7 @@ struct LevelDbSnapshot {
 
 impl Snapshot for LevelDbSnapshot {
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
-        let handle = self.handle.read_recursive();
+        let handle = self.handle.read();
         let cursor = handle
             .as_ref()
             .and_then(|it| it.iterate_snapshot(self.number));
@@ -278,7 +278,7 @@ impl Snapshot for LevelDbSnapshot {
 
 impl Drop for LevelDbSnapshot {
     fn drop(&mut self) {
-        if let Some(handle) = self.handle.read_recursive().as_ref() {
+        if let Some(handle) = self.handle.read().as_ref() {
             handle.release_snapshot(self.number);
         }
         (self.purge_again)();

@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use mds_disk::Capacity;
-use parking_lot::{Condvar, Mutex, RwLock};
+use parking_lot::{Condvar, Mutex, RecursiveRwLock};
 
 use super::super::EngineError;
 use super::super::purging::{pause_for, pause_on_low_disk};
@@ -54,7 +54,7 @@ impl Purger {
     pub(super) fn start(
         path: PathBuf,
         reserve: Reserve,
-        handle: Arc<RwLock<Option<Handle>>>,
+        handle: Arc<RecursiveRwLock<Option<Handle>>>,
     ) -> Result<Purger, EngineError> {
         let state = Arc::new(State {
             path,
@@ -112,7 +112,7 @@ impl Drop for Purger {
     }
 }
 
-fn run(state: &State, handle: &RwLock<Option<Handle>>) {
+fn run(state: &State, handle: &RecursiveRwLock<Option<Handle>>) {
     let path = &state.path;
     let (mut last, mut took) = (Instant::now(), Duration::ZERO);
     loop {

@@ -54,8 +54,11 @@ const VALUE: Layout = Layout {
 
 impl Hashes {
     pub(super) fn longest_part_bytes(&self) -> u32 {
-        let parts = self.parts.chunks_exact(LISTED_PART_BYTES);
-        parts.map(|mut part| part.get_u32_le()).max().unwrap_or(0)
+        let parts = self.parts.as_chunks::<LISTED_PART_BYTES>().0.iter();
+        parts
+            .map(|part| part.as_slice().get_u32_le())
+            .max()
+            .unwrap_or(0)
     }
 
     pub(super) fn of(file: &DataFile, content: impl Read) -> io::Result<Hashes> {
@@ -90,7 +93,8 @@ pub(super) fn has_foreign_part(
 ) -> io::Result<bool> {
     let layout = Layout::of(file);
     let mut header = vec![0; layout.bytes];
-    for mut part in listed.chunks_exact(LISTED_PART_BYTES) {
+    for part in listed.as_chunks::<LISTED_PART_BYTES>().0 {
+        let mut part = part.as_slice();
         let payload_bytes = part.get_u32_le();
         let is_header = layout.read_header(&mut content, &mut header)?;
         if is_header && header[layout.listed_checksum.clone()] != *part {

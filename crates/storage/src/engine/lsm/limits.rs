@@ -1,4 +1,4 @@
-//! The limits of fjall's file format. lsm-tree 3.1.10 truncates a number that exceeds its field, or
+//! The limits of fjall's file format. lsm-tree 3.1.14 truncates a number that exceeds its field, or
 //! panics, so each limit is enforced before a file is written.
 //!
 //! | Field | Width | What keeps it in range |

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lsm_tree::{InternalValue, SeqNo, Slice};
-use parking_lot::RwLock;
+use parking_lot::RecursiveRwLock;
 
 use super::blob::BlobRef;
 use super::health::Health;
@@ -18,13 +18,13 @@ use crate::engine::{EngineError, Snapshot, Visitor};
 /// It does not keep the engine open.
 pub(super) struct LsmSnapshot {
     seqno: SeqNo,
-    open: Arc<RwLock<Option<Open>>>,
+    open: Arc<RecursiveRwLock<Option<Open>>>,
     health: Arc<Health>,
 }
 
 impl LsmSnapshot {
     pub(super) fn take(
-        open: &Arc<RwLock<Option<Open>>>,
+        open: &Arc<RecursiveRwLock<Option<Open>>>,
         health: &Arc<Health>,
     ) -> Result<LsmSnapshot, EngineError> {
         let seqno = call(open, health, |open| {
@@ -63,7 +63,7 @@ impl Snapshot for LsmSnapshot {
 
 impl Drop for LsmSnapshot {
     fn drop(&mut self) {
-        if let Some(open) = &*self.open.read_recursive() {
+        if let Some(open) = &*self.open.read() {
             open.tree.snapshots.lock().readers.remove(self.seqno);
             // A continuous backup drops a snapshot each second, also on an idle node.
             if self.seqno < open.tree.version().notes.next_seqno {

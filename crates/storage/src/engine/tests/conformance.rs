@@ -193,7 +193,7 @@ fn any_op() -> impl Strategy<Value = Op> {
             // Ascending, one after another; sometimes an empty one, and one that ends before it
             // begins.
             ends[1..].sort_unstable();
-            let ranges = ends.chunks_exact(2);
+            let ranges = ends.as_chunks::<2>().0.iter();
             Op::DropRanges(ranges.map(|ends| (ends[0].clone(), ends[1].clone())).collect())
         }),
         4 => any_key().prop_map(Op::Get),

@@ -20,8 +20,8 @@ use bytes::Bytes;
 use mds_types::{Census, Hlc, PartitionId, Record};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::totals::{Group, Share};
-use super::{Deadline, Describe, NoTotals, StoreError, StoreReader, Totals, flushed};
+use super::totals::{Group, Share, Sign, Tallies};
+use super::{Deadline, Describe, Facts, NoTotals, StoreError, StoreReader, Totals, flushed};
 use crate::pace::Pace;
 
 const MEMORY_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -32,6 +32,10 @@ const SPAN_ENTRIES: usize = 16;
 
 /// The entries that are read from the index at a time.
 const PAGE_ENTRIES: usize = 256;
+
+/// The records that are read at a time from a partition without totals.
+const PAGE_RECORDS: usize = 512;
+const PAGE_BYTES: usize = 1024 * 1024;
 
 /// A count of up to one page is repeated if the totals change meanwhile, so often at most.
 const RETRIES_MAX: usize = 3;
@@ -77,6 +81,15 @@ struct Expired {
 }
 
 impl Expired {
+    /// These totals have only expired keys.
+    fn of(totals: &Totals) -> Expired {
+        Expired {
+            keys: totals.keys,
+            expiry_sum_ms: totals.expiry_sum_ms,
+            bytes: totals.live_bytes,
+        }
+    }
+
     fn plus(self, other: Expired) -> Expired {
         Expired {
             keys: self.keys + other.keys,
@@ -275,12 +288,7 @@ impl Count<'_> {
         let expiry_ms = (totals.expiring > 0).then_some(totals.expiry_sum_ms);
         match expiry_ms {
             Some(expiry_ms) if expiry_ms <= self.now_ms => {
-                let expired = Expired {
-                    keys: 1,
-                    expiry_sum_ms: expiry_ms,
-                    bytes: totals.live_bytes,
-                };
-                span.add(database, expired);
+                span.add(database, Expired::of(&totals));
                 span.restrict_to(expiry_ms..u64::MAX);
             }
             Some(expiry_ms) => span.restrict_to(0..expiry_ms),
@@ -339,8 +347,57 @@ impl StoreReader {
     /// as dead. `None` is the Cluster keyspace. It may wait as [`StoreReader::finish_replay`] does.
     ///
     /// # Errors
-    /// If the partition has no totals, or its index cannot be read.
+    /// As [`StoreReader::read_usage`], which answers until the partition has totals.
     pub fn usage(
+        &self,
+        partition: PartitionId,
+        now_ms: u64,
+        pace: &dyn Pace,
+    ) -> Result<BTreeMap<Option<u8>, Usage>, StoreError> {
+        self.shared.check_sound()?;
+        self.kept_usage(partition, now_ms, pace)
+            .or_else(|_| self.read_usage(partition, now_ms, pace, |_| {}))
+    }
+
+    /// As [`StoreReader::usage`], from all records of the partition, which `on_page` sees too. It
+    /// is not a snapshot.
+    ///
+    /// # Errors
+    /// As [`StoreReader::get`].
+    pub fn read_usage(
+        &self,
+        partition: PartitionId,
+        now_ms: u64,
+        pace: &dyn Pace,
+        mut on_page: impl FnMut(&[Record]),
+    ) -> Result<BTreeMap<Option<u8>, Usage>, StoreError> {
+        // No field of a usage depends on the facts.
+        let describe: Describe = |_, _, _| Facts::default();
+        let acceptors = self.acceptors();
+        let mut all = Tallies::default();
+        let mut expired = Tallies::default();
+        for page in self.pages(partition, None, PAGE_RECORDS, PAGE_BYTES) {
+            let records = page?;
+            for record in &records {
+                let share = Share::of(describe, partition, record);
+                all.apply(&share, Sign::Add, &acceptors);
+                if share.totals.keys > 0 && !record.is_visible_key(now_ms) {
+                    expired.apply(&share, Sign::Add, &acceptors);
+                }
+            }
+            on_page(&records);
+            pace.step();
+        }
+        let usage = |group: Group| {
+            let expired = Expired::of(&expired.get(group).totals);
+            let usage = Usage::new(&all.get(group).totals, expired, now_ms);
+            (group.database(), usage)
+        };
+        let groups = Group::all_in(partition, self.shared.options.partition_count);
+        Ok(groups.map(usage).collect())
+    }
+
+    fn kept_usage(
         &self,
         partition: PartitionId,
         now_ms: u64,

@@ -12,7 +12,7 @@ use mds_types::slot::partition_of;
 
 use super::checkpoint::Checkpoint;
 use super::totals::{Group, Share};
-use super::{Acceptors, Changes, Describe, NoTotals, Place, Shared, StoreReader, Summary};
+use super::{Acceptors, Changes, Describe, Place, Shared, StoreReader, Summary};
 use crate::engine::Engine;
 use crate::store::StoreOptions;
 use crate::table::Table;
@@ -74,7 +74,6 @@ impl Summary {
             was_saved: false,
             changes: BTreeMap::new(),
             ingested: Default::default(),
-            agreements: std::array::from_fn(|_| Err(NoTotals::Uncounted)),
         };
         let Some(describe) = options.describe else {
             return summary;
@@ -142,8 +141,9 @@ impl Shared {
 }
 
 impl StoreReader {
-    /// Ends [`NoTotals::Replaying`]. It may wait for a flush, and for a lookup of each key in the
-    /// WAL.
+    /// Ends [`NoTotals::Replaying`](super::NoTotals::Replaying).
+    ///
+    /// It may wait for a flush, and for a lookup of each key in the WAL.
     pub fn finish_replay(&self) {
         while self.shared.tables.read().summary.is_replaying() {
             let _flushing = self.shared.flushing.lock();

@@ -91,7 +91,7 @@ fn readers_get_plain_records_in_pages_of_plain_bytes() {
     assert_eq!(forms(&*engine), [true; 40]);
     let reader = store.reader();
     assert_eq!(reader.scan(ONLY, None, 99).unwrap(), records);
-    assert_eq!(reader.count_live(ONLY, 0).unwrap(), 40);
+    assert_eq!(count_live(&reader, ONLY, 0).unwrap(), 40);
     let span = KeySpan {
         partition: ONLY,
         prefix: b"",
@@ -173,7 +173,7 @@ fn a_damaged_block_fails_only_what_needs_the_value() {
     flush_compressed(&mut store, &[long("a", 110), long("b", 110)]);
     truncate_first_value(&bench.engine);
     let reader = store.reader();
-    assert_eq!(reader.count_live(ONLY, 0).unwrap(), 2);
+    assert!(reader.header(b"a").unwrap().is_some());
     assert!(reader.get(b"a").unwrap_err().is_damage());
     assert_eq!(reader.damaged_partitions(), Some([ONLY].into()));
     assert_eq!(hlc_of(&reader, "b"), Some(110));

@@ -228,7 +228,7 @@ fn pages_pass_over_what_is_gone() {
                 .0
                 .is_empty()
         );
-        assert_eq!(reader.count_live(P, 0).unwrap(), 2);
+        assert_eq!(count_live(&reader, P, 0).unwrap(), 2);
         assert_eq!(reader.get(b"k00").unwrap(), None);
         assert_eq!(reader.get_in_memory(b"k00"), Lookup::Ask);
         assert!(
@@ -474,7 +474,7 @@ fn collection_and_wipes_on_the_default_engine() {
     engine.close().unwrap();
     let (mut store, engine) = open();
     let count = |store: &Store| -> u64 {
-        let counts = (0..2).map(|p| store.reader().count_live(PartitionId(p), 0).unwrap());
+        let counts = (0..2).map(|p| count_live(&store.reader(), PartitionId(p), 0).unwrap());
         counts.sum()
     };
     assert_eq!(count(&store), 100);

@@ -144,7 +144,7 @@ fn a_failed_sync_or_append_poisons_everything() {
         assert_eq!(reader.get_in_memory(b"a"), Lookup::Ask);
         assert!(is_poisoned(reader.scan(PartitionId(0), None, 1)));
         assert!(is_poisoned(reader.scan_page(PartitionId(0), None, 1, 1)));
-        assert!(is_poisoned(reader.count_live(PartitionId(0), 0)));
+        assert!(is_poisoned(count_live(&reader, PartitionId(0), 0)));
         assert!(is_poisoned(reader.index_rows(Epoch(0), None)));
         assert!(reader.stats().poisoned);
         let error = reader.get(b"a").unwrap_err().to_string();
@@ -175,7 +175,7 @@ fn engine_read_errors_are_errors_and_damaged_values_are_named() {
         Err(StoreError::Engine(_))
     ));
     assert!(matches!(
-        reader.count_live(partition, 0),
+        count_live(&reader, partition, 0),
         Err(StoreError::Engine(_))
     ));
     let merged = store.merge(&[record("a", 2, "x"), record("b", 1, "x")]);
@@ -195,7 +195,7 @@ fn engine_read_errors_are_errors_and_damaged_values_are_named() {
             Err(StoreError::Corrupt { .. })
         ));
         assert!(matches!(
-            reader.count_live(partition, 0),
+            count_live(&reader, partition, 0),
             Err(StoreError::Corrupt { .. })
         ));
         let merged = store.merge(&[record("a", 2, "x")]);

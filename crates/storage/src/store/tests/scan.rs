@@ -100,7 +100,7 @@ fn check_walks(model: &BTreeMap<Bytes, Record>, reader: &StoreReader, random: &m
     assert_eq!(scanned.len(), limit.min(model.len()));
     for wall_ms in [0, 1_000, 2_000, u64::MAX] {
         assert_eq!(
-            reader.count_live(ONLY, wall_ms).unwrap(),
+            count_live(reader, ONLY, wall_ms).unwrap(),
             live_at(model, wall_ms)
         );
     }
@@ -218,7 +218,7 @@ fn tombstones_over_large_values_are_found_and_do_not_count() {
         }
     }
     assert_eq!(read, 9);
-    assert_eq!(reader.count_live(ONLY, 0).unwrap(), 3);
+    assert_eq!(count_live(&reader, ONLY, 0).unwrap(), 3);
 }
 
 /// More records than one step looks at, in every place.
@@ -254,23 +254,16 @@ fn counts_go_on_from_step_to_step() {
     assert_eq!((stats.flushes, stats.frozen_tables), (1, 2));
     for wall_ms in [999, 1_000] {
         assert_eq!(
-            reader.count_live(ONLY, wall_ms).unwrap(),
+            count_live(&reader, ONLY, wall_ms).unwrap(),
             live_at(&model, wall_ms)
         );
-        for prefix in ["", "k", "key-0", "key-0012", "key-012345", "key-1", "l"] {
-            let mut expected = Census::default();
-            let meant = model.values();
-            let meant = meant.filter(|record| record.key.starts_with(prefix.as_bytes()));
-            meant
-                .filter(|record| record.visible_value(wall_ms).is_some())
-                .for_each(|record| expected.count(wall_ms, record.expires_at_ms));
-            let counted = reader
-                .census(ONLY, prefix.as_bytes(), wall_ms, &|_| false)
-                .unwrap();
-            assert_eq!(counted, expected, "{prefix}");
-        }
+        let mut expected = Census::default();
+        let visible = (model.values()).filter(|record| record.visible_value(wall_ms).is_some());
+        visible.for_each(|record| expected.count(wall_ms, record.expires_at_ms));
+        let usage = reader.usage(ONLY, wall_ms, &crate::pace::Unpaced).unwrap();
+        assert_eq!(usage[&None].census, expected);
     }
-    assert_eq!(reader.count_live(PartitionId(1), 0).unwrap(), 0);
+    assert_eq!(count_live(&reader, PartitionId(1), 0).unwrap(), 0);
     let scanned = reader.scan(ONLY, None, usize::MAX).unwrap();
     assert!(scanned.iter().eq(model.values()));
 }
@@ -287,7 +280,7 @@ fn counts_and_scans_go_on_over_large_values() {
         let mut run = [(key, Some(Bytes::from(value)))].into_iter();
         bench.engine.ingest(&mut run).unwrap();
     }
-    assert_eq!(reader.count_live(ONLY, 0).unwrap(), 6);
+    assert_eq!(count_live(&reader, ONLY, 0).unwrap(), 6);
     assert_eq!(reader.scan(ONLY, None, 9).unwrap().len(), 6);
     let (page, more) = reader.scan_page(ONLY, None, 9, 1 << 20).unwrap();
     assert_eq!((page.len(), more), (1, true));

@@ -83,9 +83,14 @@ fn assert_census(store: &Store, partition: PartitionId, now_ms: u64) {
     if reader.totals(partition).is_err() {
         return;
     }
+    let records = reader.scan(partition, None, usize::MAX).unwrap();
     for (database, usage) in reader.usage(partition, now_ms, &Unpaced).unwrap() {
-        let is_hidden = |record: &Record| database_of(&record.key) != database;
-        let read = reader.census(partition, &[], now_ms, &is_hidden).unwrap();
+        let mut read = mds_types::Census::default();
+        for record in &records {
+            if database_of(&record.key) == database && record.is_visible_key(now_ms) {
+                read.count(now_ms, record.expires_at_ms);
+            }
+        }
         assert_eq!(usage.census, read, "{database:?} at {now_ms}");
     }
 }

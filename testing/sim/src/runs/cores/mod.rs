@@ -22,15 +22,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
+use mds_cluster::ClusterView;
 use mds_node::api::{MachineTime, Tag};
+use mds_node::fixed_view_with;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket};
 use mds_node::{CoreConfig, Direction, LinkId};
 use mds_storage::store::Ledger;
-use mds_types::{
-    ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Ring, Rings, Topology,
-    TopologyMember, TopologyVersion,
-};
+use mds_types::{ClusterConfig, Epoch, Hlc, NodeId};
 
 use crate::random::Random;
 use crate::world::faults::{Counts, MILLISECOND_NS};
@@ -198,12 +196,13 @@ impl World {
             late_ppm: draw.below(60_001) as u32,
             late_ms_max: 1 + draw.below(300),
         };
-        let view = first_view();
+        let members = Vec::from_iter((0..NODES).map(node_id));
+        let config = ClusterConfig {
+            partition_count: PARTITION_COUNT,
+            ..ClusterConfig::default()
+        };
         let node = |index: usize| {
-            let view = Arc::new(ClusterView {
-                me: node_id(index),
-                ..view.clone()
-            });
+            let view = fixed_view_with(node_id(index), &members, config.clone());
             let mut core = mds_node::Node::new(
                 CoreConfig {
                     has_paxos: false,
@@ -476,54 +475,6 @@ impl World {
 
 fn node_id(index: usize) -> NodeId {
     NodeId(index as u64 + 1)
-}
-
-/// A cluster of three active members, as each of them sees it.
-fn first_view() -> ClusterView {
-    let mut view = ClusterView::unborn(node_id(0), MemberInfo::default(), 1);
-    view.standing = MemberState::Active;
-    view.cluster = ClusterId(1);
-    view.config = Some(ClusterConfig {
-        partition_count: PARTITION_COUNT,
-        ..ClusterConfig::default()
-    });
-    view.epoch = Epoch(1);
-    let members = (0..NODES).map(node_id);
-    view.topology = Arc::new(Topology {
-        version: TopologyVersion(1),
-        members: members
-            .clone()
-            .map(|node| TopologyMember {
-                node,
-                region: String::new(),
-                zone: String::new(),
-                weight: 100,
-            })
-            .collect(),
-    });
-    view.rings = Arc::new(Rings {
-        version: TopologyVersion(1),
-        accepted_from: TopologyVersion(1),
-        current: Ring {
-            topology: view.topology.clone(),
-            config: view.config.clone().unwrap_or_default(),
-        },
-        settled: true,
-        ..Rings::default()
-    });
-    view.members = members
-        .map(|node| {
-            let member = MemberView {
-                incarnation: IncarnationId(u128::from(node.0)),
-                boot: 1,
-                boot_nonce: 1,
-                info: MemberInfo::default(),
-                stage: MemberStage::Active,
-            };
-            (node, member)
-        })
-        .collect();
-    view
 }
 
 #[cfg(test)]

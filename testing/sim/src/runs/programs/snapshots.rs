@@ -17,6 +17,8 @@ pub(super) fn source() -> Source {
         users: BTreeMap::new(),
         bounds: BTreeMap::new(),
         volatile_limits: BTreeMap::new(),
+        size_caps: BTreeMap::new(),
+        defaults_to_database_0: false,
         bytes_estimate: 0,
     }
 }

@@ -9,7 +9,7 @@ use mds_cluster::{
 use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_types::{NodeId, Replication, RequestId, RingStage};
 
-use super::disaster::{Disaster, Kept};
+use super::disaster::{Disaster, Kept, replica_machines};
 use crate::random::Random;
 use crate::runs::World;
 use crate::runs::run::{RING_NS_MAX, bounded};
@@ -19,6 +19,7 @@ use crate::world::node::{ControlInput, Process};
 const SHOWN_AS_DOWN: &str = "destroyed nodes are reported as down";
 const NEW_NODE_WAITS: &str = "a node with an empty directory becomes a waiting member";
 const ACCEPTED: &str = "the manual's command for a disaster is accepted";
+const STAYS: &str = "a replacement moves no data between the other nodes";
 const ENDS: &str = "the manual's command for a disaster ends";
 
 /// Gossip has noticed a death or a new node within this time.
@@ -36,10 +37,7 @@ const FIRST_REQUEST: u128 = 1 << 64;
 /// Chooses the command as the manual says, runs it, and waits for its end.
 pub(super) fn recover(world: &mut World, disaster: &Disaster, random: &mut Random) {
     let dead = &disaster.dead;
-    bounded(world, NOTICED_NS_MAX, SHOWN_AS_DOWN, |world| {
-        let mut views = world.processes().map(Process::view);
-        views.all(|view| !dead.iter().any(|node| view.is_alive(*node)))
-    });
+    await_down(world, dead);
     let Some(view) = world
         .newest_view()
         .filter(|_| world.env.violations.is_empty())
@@ -68,6 +66,43 @@ pub(super) fn recover(world: &mut World, disaster: &Disaster, random: &mut Rando
     };
     await_ring(world, |ring| ring.is_disjoint(dead));
     world.env.reached.count(command);
+}
+
+fn await_down(world: &mut World, dead: &BTreeSet<NodeId>) {
+    bounded(world, NOTICED_NS_MAX, SHOWN_AS_DOWN, |world| {
+        let mut views = world.processes().map(Process::view);
+        views.all(|view| !dead.iter().any(|node| view.is_alive(*node)))
+    });
+}
+
+/// `mydatastore replace zone:NAME --with zone:NAME`
+pub(super) fn replace_zone(world: &mut World, disaster: &Disaster) {
+    await_down(world, &disaster.dead);
+    let fresh = start_empty(world, &disaster.victims);
+    change_ring(world, |_| {
+        RingRequest::Change(RingChange {
+            join: fresh.clone(),
+            remove_dead: disaster.dead.clone(),
+            ..RingChange::default()
+        })
+    });
+    await_ring(world, |ring| {
+        ring.is_disjoint(&disaster.dead) && ring.is_superset(&fresh)
+    });
+    let of_survivors = |mut replicas: Vec<Vec<usize>>| {
+        for machines in &mut replicas {
+            machines.retain(|machine| !disaster.victims.contains(machine));
+        }
+        replicas
+    };
+    let before = of_survivors(disaster.replicas.clone());
+    let after = of_survivors(replica_machines(world).unwrap_or_default());
+    if before != after && !world.env.is_auto && world.env.violations.is_empty() {
+        world
+            .env
+            .violated(STAYS, format!("{before:?} became {after:?}"));
+    }
+    world.env.reached.count("destroyed zone replaced");
 }
 
 /// The databases that `status` and `reform` name. The administrator goes on all the same.

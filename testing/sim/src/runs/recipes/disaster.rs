@@ -50,7 +50,7 @@ pub(super) struct Disaster {
     /// N, R and W before the disaster.
     pub(super) quorums: Quorums,
     /// The machines of each partition's replicas before the disaster.
-    replicas: Vec<Vec<usize>>,
+    pub(super) replicas: Vec<Vec<usize>>,
     /// The region of each machine.
     regions: Vec<String>,
     /// When the links began to fail.
@@ -67,29 +67,25 @@ impl Disaster {
     ) -> Option<Disaster> {
         let view = world.newest_view()?;
         let config = view.config.as_ref()?;
-        let machine_of = |id: &NodeId| world.machines.iter().position(|m| m.id == Some(*id));
-        let process = world
-            .processes()
-            .find(|process| process.node_id() == view.me)?;
-        let replicas: Vec<Vec<usize>> = (0..config.partition_count)
-            .map(|partition| process.replicas(PartitionId(partition)))
-            .map(|nodes| nodes.iter().filter_map(machine_of).collect())
-            .collect();
+        let replicas = replica_machines(world)?;
         let regions: Vec<String> = (0..world.machines.len())
             .map(|node| world.env.network.sites.region_of(node))
             .collect();
         let members = view.topology.members.iter();
-        let mut ring: Vec<usize> = members.filter_map(|m| machine_of(&m.node)).collect();
+        let mut ring: Vec<usize> = members.filter_map(|m| machine_of(world, m.node)).collect();
         ring.sort_unstable();
 
         let is_one_node = match destroyed {
             Destroyed::Drawn => random.below(4) == 0,
             Destroyed::Node => true,
-            Destroyed::Region => false,
+            Destroyed::Region | Destroyed::Zone => false,
         };
         let first = ring.swap_remove(random.index(ring.len()));
         let mut victims = vec![first];
-        if !is_one_node && config.regions.replicas.len() > 1 {
+        if destroyed == Destroyed::Zone {
+            let zone_of = |node: usize| world.env.network.sites.zone_of(node);
+            victims.extend(ring.iter().filter(|node| zone_of(**node) == zone_of(first)));
+        } else if !is_one_node && config.regions.replicas.len() > 1 {
             victims.extend(ring.iter().filter(|node| regions[**node] == regions[first]));
         } else if !is_one_node && ring.len() > 1 {
             for _ in 0..random.between(1, ring.len() as u64 - 1) {
@@ -189,6 +185,25 @@ impl Disaster {
             Kept::Old
         }
     }
+}
+
+fn machine_of(world: &World, node: NodeId) -> Option<usize> {
+    let mut machines = world.machines.iter();
+    machines.position(|machine| machine.id == Some(node))
+}
+
+/// The machines of each partition's replicas.
+pub(super) fn replica_machines(world: &World) -> Option<Vec<Vec<usize>>> {
+    let view = world.newest_view()?;
+    let process = world
+        .processes()
+        .find(|process| process.node_id() == view.me)?;
+    let partitions = (0..view.config.as_ref()?.partition_count).map(PartitionId);
+    let machines = |partition| {
+        let nodes = process.replicas(partition).into_iter();
+        nodes.filter_map(|node| machine_of(world, node)).collect()
+    };
+    Some(partitions.map(machines).collect())
 }
 
 /// Each link fails for a moment, at a time of its own. Requests then reach only some replicas.

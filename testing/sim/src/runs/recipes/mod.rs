@@ -9,6 +9,7 @@
 //!    a replica is left, it has everything from before the trouble began.
 //! 4. Each database is a state that once existed, unless the survivors have named it.
 //! 5. Rebuilding the lost nodes with empty directories changes none of this.
+//! 6. A lost zone is replaced without force or `reform`, and the other nodes keep their partitions.
 //!
 //! [`disaster`] chooses the victims and destroys them, [`commands`] sends the requests of the real
 //! commands, [`clients`] makes the load, and [`bank`] judges what is left of it.
@@ -44,6 +45,8 @@ pub enum Destroyed {
     Node,
     /// A whole region. In a cluster without regions, several nodes.
     Region,
+    /// A whole zone, of at least three. New nodes replace it in one change.
+    Zone,
 }
 
 /// Runs the phase on a cluster whose faults have ended.
@@ -62,7 +65,11 @@ pub(crate) fn follow(world: &mut World, random: &Random, destroyed: Destroyed) {
         .start(random.part("writers", 0), &mut world.env);
     world.run_for(CALM_NS);
     disaster.strike(world, &mut random);
-    commands::recover(world, &disaster, &mut random);
+    if destroyed == Destroyed::Zone {
+        commands::replace_zone(world, &disaster);
+    } else {
+        commands::recover(world, &disaster, &mut random);
+    }
     world.run_for(AFTERWARDS_NS);
     world.writers.stop();
     clients::check_service(world);

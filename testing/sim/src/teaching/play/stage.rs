@@ -207,9 +207,9 @@ impl Stage {
             let key = Bytes::from("nothing");
             let mut replicas = Vec::new();
             (self.world.env).note(|tape| replicas = tape.replicas(&play.stored(&key)));
-            let first = replicas
-                .first()
-                .map_or(0, |number| number.saturating_sub(1));
+            let first = (replicas.first())
+                .and_then(|number| number.checked_sub(1))
+                .ok_or("the database has no replica")?;
             self.ask(play, first, &Wish::Delete, &key);
             self.world.run_for(FIRST_TAKEOVER_NS);
             // Every node learns which that is.

@@ -531,6 +531,7 @@ fn heard(result: Result<Outcome, RequestError>) -> Heard {
             | RequestError::Overloaded(_)
             | RequestError::OutOfMemory
             | RequestError::DiskFull
+            | RequestError::OverCap
             | RequestError::NotReady(_),
         ) => Heard::Refused,
         Ok(_) => Heard::Wrong("the reply does not match the request".to_owned()),

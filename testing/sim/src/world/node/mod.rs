@@ -336,7 +336,7 @@ impl Machine {
             resp_addr: String::new(),
             http_addr: String::new(),
             region: env.network.sites.region_of(self.node),
-            zone: String::new(),
+            zone: env.network.sites.zone_of(self.node),
             weight: 100,
         };
         // Whoever sets an empty directory up says where the others live now.

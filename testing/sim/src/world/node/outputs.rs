@@ -170,8 +170,8 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn hear(&mut self, from: NodeId, news: News) {
-        self.front.on_news(from, news);
+    fn hear(&mut self, core: &mut Node, now: Now, from: NodeId, news: News) {
+        self.front.on_news(now, from, news, core);
     }
 
     fn describe(&mut self, core: &mut Node, inquiries: Vec<Inquiry>) {

@@ -201,6 +201,7 @@ fn outcome_of(error: &RequestError) -> &'static str {
         | RequestError::Overloaded(_)
         | RequestError::OutOfMemory
         | RequestError::DiskFull
+        | RequestError::OverCap
         | RequestError::NotReady(_) => "refused",
     }
 }

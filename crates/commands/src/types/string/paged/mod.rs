@@ -93,7 +93,8 @@ struct Link {
 
 impl Link {
     fn all_in(node: &[u8]) -> impl Iterator<Item = Link> {
-        node.chunks_exact(LINK_BYTES).map(|mut link| Link {
+        let (links, _) = node.as_chunks::<LINK_BYTES>();
+        links.iter().map(|link| &link[..]).map(|mut link| Link {
             ones: link.get_uint(ONES_BYTES),
             hash: link.get_u64(),
         })
