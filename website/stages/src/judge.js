@@ -8,7 +8,8 @@ import { syntaxError, withLoopGuards } from './source.js'
  * @typedef {{kind: string, explanation: string, trial?: string, seed?: number, report?: string}} Problem
  * @typedef {{name: string, seeds: number, seeds_passed: number}} Trial
  * @typedef {{passed: boolean, first_seed: number, trials: Trial[], failure: Problem | null}} Verdict The line of `check --json`.
- * @typedef {{verdict?: Verdict, recording?: string | null, problem?: Problem}} Outcome Empty if the check was stopped.
+ * @typedef {{lines: string[], count: number}} Printed Some lines of the code's output, and the number of all.
+ * @typedef {{verdict?: Verdict, recording?: string | null, problem?: Problem, loading?: Printed}} Outcome Empty if the check was stopped.
  * @typedef {Outcome & {progress?: Progress}} News A message of the worker. Each is a sign of life.
  */
 

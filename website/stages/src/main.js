@@ -10,6 +10,7 @@ import { VerdictPanel } from './verdict.js'
 import { Work } from './work.js'
 
 const FILE_BYTES_MAX = 2_000_000
+const PROGRESS = { open: '', passed: ' (passed)', outdated: ' (passed earlier: check the current code)' }
 const WELCOME =
   'You write one node of a database, and a simulator runs it under crashes and partitions. Press Check to see how the starter fails. The Reference lists all that a node can do.'
 
@@ -19,6 +20,7 @@ const announce = (/** @type {string} */ text) => element('status').replaceChildr
 
 const work = new Work(
   stages.map(({ number }) => number),
+  ASSETS.starter,
   () => warn('This browser does not store your work. Save it to a file before you leave this stage.'),
 )
 const isPassed = (/** @type {number} */ number) => work.get(number)?.passed ?? false
@@ -29,9 +31,11 @@ const sources = /** @type {HTMLSelectElement} */ (element('source'))
 const picker = /** @type {HTMLInputElement} */ (element('file'))
 const showTab = tabs(element('tabs'))
 const editor = new Editor(element('editor'), work.get(stage.number)?.code ?? ASSETS.starter, () => {
+  panel.compare(editor.code)
   // What has come from another tab is not written back, where it could replace a later change.
   if (editor.code === work.get(stage.number)?.code) return
-  work.set(stage.number, { code: editor.code, passed: isPassed(stage.number) })
+  work.edit(stage.number, editor.code)
+  showProgress()
   announce(work.unstored.size > 0 ? 'Not saved' : 'Saved in this browser')
 })
 const panel = new VerdictPanel(element('verdict'), {
@@ -64,35 +68,56 @@ async function runCheck() {
   running = null
   element('check').textContent = 'Check'
   const { verdict, problem } = outcome
-  if (verdict?.passed) work.set(stage.number, { code: editor.code, passed: true })
-  announce(verdict?.passed ? 'Passed' : ((problem ?? verdict?.failure)?.kind ?? 'Stopped'))
+  if (verdict?.passed) work.pass(stage.number, job.code)
+  const result = verdict?.passed ? 'Passed' : ((problem ?? verdict?.failure)?.kind ?? 'Stopped')
+  announce(editor.code === job.code ? result : `${result}, with earlier code`)
   showWork()
   showTab('verdict')
-  panel.show(outcome)
+  panel.show(outcome, job.code)
+  panel.compare(editor.code)
+}
+
+/** What "Start from…" offers, by the values of its options. @returns {Map<string, {label: string, code: string}>} */
+function startingPoints() {
+  const { code, passedCode, replacedCode } = work.get(stage.number) ?? {}
+  const points = new Map([['0', { label: 'The starter', code: ASSETS.starter }]])
+  if (replacedCode !== undefined && replacedCode !== code)
+    points.set('replaced', { label: 'My code that was replaced', code: replacedCode })
+  if (passedCode !== undefined && passedCode !== code)
+    points.set('passed', { label: 'My code that passed', code: passedCode })
+  for (const { number, title } of stages) {
+    const other = number !== stage.number && work.get(number)
+    if (other) points.set(String(number), { label: `My stage ${number}: ${title}`, code: other.code })
+  }
+  return points
+}
+
+function showProgress() {
+  const links = stages.map(({ number, title }) => {
+    const progress = work.progress(number)
+    const label = `Stage ${number}: ${title}${PROGRESS[progress]}`
+    const state = { class: progress, 'aria-current': number === stage.number && 'page' }
+    return h('a', { href: `?stage=${number}`, title: label, 'aria-label': label, ...state }, number)
+  })
+  element('stages').replaceChildren(...links)
+  sources.replaceChildren(
+    h('option', { hidden: true }, 'Start from…'),
+    ...[...startingPoints()].map(([value, { label }]) => h('option', { value }, label)),
+  )
 }
 
 /** Shows what is stored, which a file or another tab may have changed. */
 function showWork() {
-  const links = stages.map(({ number, title }) => {
-    const label = `Stage ${number}: ${title}${isPassed(number) ? ' (passed)' : ''}`
-    const state = { class: isPassed(number) && 'passed', 'aria-current': number === stage.number && 'page' }
-    return h('a', { href: `?stage=${number}`, title: label, 'aria-label': label, ...state }, number)
-  })
-  element('stages').replaceChildren(...links)
-  const others = stages.filter(({ number }) => number !== stage.number && work.get(number))
-  sources.replaceChildren(
-    h('option', { hidden: true }, 'Start from…'),
-    h('option', { value: 0 }, 'The starter'),
-    ...others.map(({ number, title }) => h('option', { value: number }, `My stage ${number}: ${title}`)),
-  )
+  showProgress()
   editor.replace(work.get(stage.number)?.code ?? editor.code)
 }
 
 /** @param {string} code */
 function replaceCode(code) {
-  editor.replace(code)
+  work.replace(stage.number, code)
+  showWork()
   editor.view.focus()
-  announce('Undo brings your code back')
+  announce('“Start from…” brings your code back')
 }
 
 function saveFile() {
@@ -109,7 +134,7 @@ async function openFile(file) {
   const replaced = attempts.filter(([number, { code }]) => (work.get(number)?.code ?? code) !== code)
   const names = list(replaced.map(([number]) => `stage ${number}`))
   if (names && !confirm(`Replace your code of ${names} with that of the file?`)) return
-  for (const [number, attempt] of attempts) work.set(number, attempt)
+  for (const [number, attempt] of attempts) work.merge(number, attempt)
   showWork()
   announce(`Opened ${file.name}`)
 }
@@ -134,8 +159,7 @@ picker.onchange = async () => {
   picker.value = ''
 }
 sources.onchange = () => {
-  replaceCode(work.get(Number(sources.value))?.code ?? ASSETS.starter)
-  sources.selectedIndex = 0
+  replaceCode(startingPoints().get(sources.value)?.code ?? editor.code)
 }
 addEventListener('storage', showWork)
 addEventListener('pageshow', showWork)

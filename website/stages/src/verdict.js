@@ -5,13 +5,13 @@ import { draw } from '../../../course/stages/page/drawing.js'
 import { inJavaScript } from './manual.js'
 
 /**
- * @import { Outcome, Problem, Progress, Verdict } from './judge.js'
+ * @import { Outcome, Printed, Problem, Progress, Verdict } from './judge.js'
  * @import { Child } from '../../../crates/http/page/js/dom.js'
  * @typedef {{next?: import('./manual.js').Stage, goToLine(line: number): void, checkFrom(seed: number): void}} Owner
  */
 
 const EXPLANATION_CHARS_MAX = 2000
-/** Only the last lines of what the code has printed are listed. */
+/** Only the last lines of what the code has printed in the failing run are listed. */
 const NOTES_MAX = 200
 
 /** @param {string} tone @param {string} title @param {Child} aside @param {...Child} body */
@@ -25,6 +25,13 @@ const card = (tone, title, aside, ...body) =>
 
 /** @param {string} title @param {Child} body */
 const folded = (title, body) => h('details', null, h('summary', null, title), body)
+
+/** @param {string} title @param {Printed} printed @param {'first' | 'last'} which the lines that were kept @param {Child} [remark] */
+function output(title, { lines, count }, which, remark) {
+  const amount =
+    lines.length < count ? `the ${which} ${lines.length} of ${plural(count, 'line')}` : plural(count, 'line')
+  return folded(`${title} (${amount})`, [h('pre', null, lines.join('\n')), remark && h('p', null, remark)])
+}
 
 /** @param {string} label @param {() => void} onclick */
 const button = (label, onclick) => h('button', { type: 'button', onclick }, label)
@@ -41,6 +48,9 @@ function trialList({ trials, failure }) {
 export class VerdictPanel {
   /** @type {ReturnType<typeof draw> | undefined} */
   #drawing
+  /** The code that the verdict is about. @type {string | undefined} */
+  #judged
+  #outdated = h('p', { class: 'outdated', hidden: true }, 'This verdict is about earlier code. Check again.')
 
   /** @param {HTMLElement} root @param {Owner} owner */
   constructor(root, owner) {
@@ -64,8 +74,8 @@ export class VerdictPanel {
     }
   }
 
-  /** @param {Outcome} outcome */
-  show({ verdict, recording, problem }) {
+  /** @param {Outcome} outcome @param {string} [code] what was judged */
+  show({ verdict, recording, problem, loading }, code) {
     const failure = problem ?? verdict?.failure
     if (failure) {
       this.#replace(this.#failure(failure))
@@ -78,12 +88,21 @@ export class VerdictPanel {
         'Press Check to run your nodes under faults. A run that breaks a rule is shrunk, and drawn here.'
       this.#replace(card('idle', 'No verdict yet', null, h('p', null, advice)))
     }
+    if (loading?.count)
+      this.root.firstElementChild?.after(output('What your code printed while it loaded', loading, 'first'))
+    if (failure || verdict) this.#judged = code
+    this.root.querySelector('.result header')?.after(this.#outdated)
+  }
+
+  /** Marks the verdict as outdated while the editor has other code than was judged. @param {string} code */
+  compare(code) {
+    this.#outdated.hidden = this.#judged === undefined || this.#judged === code
   }
 
   /** @param {...Node} parts */
   #replace(...parts) {
     this.#drawing?.close()
-    this.#drawing = undefined
+    this.#drawing = this.#judged = undefined
     this.root.replaceChildren(...parts)
   }
 
@@ -138,6 +157,10 @@ export class VerdictPanel {
     this.#drawing = draw(canvas, recording)
     const notes = this.#drawing.events.filter((event) => /^node \d+ notes: /.test(event.text ?? ''))
     const lines = notes.slice(-NOTES_MAX).map(({ at, text }) => `${at.toFixed(1).padStart(7)}  ${text}`)
-    if (lines.length > 0) canvas.before(folded('What your code printed', h('pre', null, lines.join('\n'))))
+    const isWhole = this.#drawing.events.some((event) => event.kind === 'broken')
+    const remark =
+      !isWhole && 'The recording ends before the run does, so later lines are missing and not counted.'
+    if (lines.length > 0)
+      canvas.before(output('What your code printed', { lines, count: notes.length }, 'last', remark))
   }
 }

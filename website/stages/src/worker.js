@@ -8,11 +8,16 @@ import { LoopGuard } from './loop-guard.js'
 /** The page gets the progress at most so often, because drawing it takes time from the check. */
 const PROGRESS_INTERVAL_MS = 200
 const CALLS_PER_CLOCK_READING = 32
+/** Of what the code prints while it loads, the page gets the first lines, and the number of all. */
+const LOADING_LINES_MAX = 200
 /** UTF-8 needs at most so many bytes for one unit of a JavaScript string. */
 const BYTES_PER_UNIT_MAX = 3
 
+/** @type {import('./judge.js').Printed} */
+const loading = { lines: [], count: 0 }
 /** @type {(news: News) => void} */
-const tell = postMessage.bind(globalThis)
+const post = postMessage.bind(globalThis)
+const tell = (/** @type {News} */ news) => post(news.verdict || news.problem ? { ...news, loading } : news)
 const guard = new LoopGuard()
 const decoder = new TextDecoder()
 const encoder = new TextEncoder()
@@ -69,7 +74,9 @@ onmessage = async (/** @type {MessageEvent<Job>} */ { data: job }) => {
   )
   tell({})
   try {
-    await cluster.load()
+    await cluster.load((line) => {
+      if (loading.count++ < LOADING_LINES_MAX) loading.lines.push(line)
+    })
   } catch (error) {
     return tell({ problem: { kind: 'The code does not load', explanation: `${cluster.describe(error)}.` } })
   }
