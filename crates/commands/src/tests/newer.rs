@@ -84,6 +84,17 @@ fn bit_operations_agree_with_their_definitions() {
 }
 
 #[test]
+fn of_two_zeros_with_different_signs_the_first_is_the_minimum_and_the_maximum() {
+    check(
+        r#"ZADD y 0 a -> 1
+        ZUNION 2 y y WEIGHTS 1 -1 AGGREGATE MAX WITHSCORES -> ["a":,0]
+        ZUNION 2 y y WEIGHTS -1 1 AGGREGATE MAX WITHSCORES -> ["a":,-0]
+        ZINTER 2 y y WEIGHTS 1 -1 AGGREGATE MIN WITHSCORES -> ["a":,0]
+        ZINTER 2 y y WEIGHTS -1 1 AGGREGATE MIN WITHSCORES -> ["a":,-0]"#,
+    );
+}
+
+#[test]
 fn counts_polygons_and_sketches() {
     check(
         r#"ZADD y 5 a inf b -> 2

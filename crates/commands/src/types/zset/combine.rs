@@ -42,11 +42,13 @@ impl Aggregate {
         }
     }
 
-    fn of(self, one: f64, other: f64) -> f64 {
+    /// Of `0` and `-0`, the earlier one stays, as in Redis. `f64::max` may return either.
+    fn of(self, total: f64, score: f64) -> f64 {
         match self {
-            Aggregate::Sum | Aggregate::Count => or_zero(one + other),
-            Aggregate::Least => one.min(other),
-            Aggregate::Greatest => one.max(other),
+            Aggregate::Sum | Aggregate::Count => or_zero(total + score),
+            Aggregate::Least if score < total => score,
+            Aggregate::Greatest if score > total => score,
+            Aggregate::Least | Aggregate::Greatest => total,
         }
     }
 }
