@@ -14,10 +14,12 @@
 mod backup;
 pub mod cli;
 pub mod config;
+mod data_file;
 pub mod http;
 pub mod lab;
 mod memory;
 mod network;
+mod option_history;
 mod redis_files;
 pub mod serve;
 mod start;

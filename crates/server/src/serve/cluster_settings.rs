@@ -4,20 +4,26 @@
 //! **Invariants**
 //!
 //! 1. A `CONFIG SET` does not wait for Raft. Every node that has heard of it sees to its storage.
-//! 2. A node's option sets the cluster's value if the cluster has none, if the option has changed
-//!    since the node's last start and no other node has made that edit, or if the node is the only
-//!    member. So an outdated file on a new or restarted member changes nothing.
+//! 2. A node's option sets the cluster's value if the cluster has none, if the option was
+//!    [edited](crate::option_history), or if the node is the only member. So an outdated file on a
+//!    new or restarted member changes nothing.
 //! 3. An option that is left out changes nothing.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mds_cluster::state::{Declaration, EventSetting, Settings, levels};
+use mds_cluster::state::{EventSetting, Settings};
 use mds_cluster::{AdminRequest, ClusterView, MemberState, RingRequest};
 use mds_runtime::NodeHandle;
 use mds_types::RequestId;
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::{Effective, Origin};
+use crate::option_history::{Change, OwnOptions, Value};
+
+const OPTION: &str = "notify-keyspace-events";
+
+/// The option of the node's last start.
+const RECORD_FILE: &str = "declared-events.json";
 
 /// The longest pause between two comparisons of this node's value with the stored one.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -31,38 +37,18 @@ pub(crate) fn option(effective: &Effective) -> Option<EventSetting> {
     })
 }
 
-/// Stands for an edit to these events.
-fn edit_to(bits: u16) -> Declaration {
-    Declaration {
-        option: xxh3_64(b"notify-keyspace-events"),
-        value: bits.into(),
-    }
-}
-
-/// Stands for the start at which this node's option has last changed.
-fn own_change(view: &ClusterView) -> Declaration {
-    Declaration {
-        option: xxh3_64(b"notify-keyspace-events of node"),
-        value: view.me.0,
-    }
-}
-
-/// Whether this node's option was added or changed, to a value that no other node has set since.
-fn is_edited(option: EventSetting, view: &ClusterView) -> bool {
-    let has_restarted = view.members.get(&view.me).is_some_and(|own| own.boot > 1);
-    let before = view.settings.configured_events.get(&view.me);
-    let revision = |declaration| view.declarations.revision_of(declaration);
-    before.map_or(has_restarted, |bits| *bits != option.bits)
-        && revision(edit_to(option.bits)) <= revision(own_change(view))
+/// Whether the cluster has taken note of this node's option.
+pub(crate) fn is_noted(option: EventSetting, view: &ClusterView) -> bool {
+    change_by(option, Change::None, view).is_none()
 }
 
 /// What an option has yet to change in the cluster.
-pub(crate) fn change_by(option: EventSetting, view: &ClusterView) -> Option<Settings> {
+fn change_by(option: EventSetting, change: Change, view: &ClusterView) -> Option<Settings> {
     let stored = view.settings.events;
     let before = view.settings.configured_events.get(&view.me);
     let events = if stored.bits == option.bits {
         stored
-    } else if is_edited(option, view) || view.members.len() == 1 {
+    } else if change == Change::Edit || view.members.len() == 1 {
         let since_us = option.since_us.max(stored.since_us.saturating_add(1));
         EventSetting { since_us, ..option }
     } else if stored.since_us == 0 {
@@ -81,42 +67,85 @@ pub(crate) fn change_by(option: EventSetting, view: &ClusterView) -> Option<Sett
     })
 }
 
-/// Runs until the node ends.
-pub(super) async fn store(mut option: Option<EventSetting>, mut handle: NodeHandle) {
-    loop {
-        let (view, events) = (handle.view(), handle.event_setting());
-        let is_admitted = matches!(view.standing, MemberState::Waiting | MemberState::Active);
-        if is_admitted {
-            if let Some(change) = option.and_then(|option| change_by(option, &view)) {
-                if merge(&handle, change).await
-                    && let Some(stored) = option.take()
-                    && view.level >= levels::SAFE_DEFAULTS
-                {
-                    let edit = is_edited(stored, &view).then(|| edit_to(stored.bits));
-                    let request = RequestId(0);
-                    let ask = RingRequest::Declare(Vec::from_iter(
-                        edit.into_iter().chain([own_change(&view)]),
-                    ));
-                    handle.admin(AdminRequest::Ring { request, ask }).await;
-                }
-            } else {
-                option = None;
-                if events.since_us > 0 && events > view.settings.events {
-                    merge(
-                        &handle,
-                        Settings {
-                            events,
-                            ..Settings::default()
-                        },
-                    )
-                    .await;
-                }
-            }
-        }
-        if tokio::time::timeout(PAUSE, handle.view_changed()).await == Ok(false) {
-            return;
+/// Compares the option with that of the last start.
+fn own_option(option: EventSetting, dir: &Path, view: &ClusterView) -> Result<OwnOptions, String> {
+    let mut own = OwnOptions::load(dir, RECORD_FILE)?;
+    // No events are a value too, unlike an option that is left out.
+    own.add(OPTION, Value::Number(u64::from(option.bits) + 1));
+    let has_restarted = view.members.get(&view.me).is_some_and(|me| me.boot > 1);
+    let before = view.settings.configured_events.get(&view.me);
+    if !own.has_record() && before.map_or(has_restarted, |bits| *bits != option.bits) {
+        own.use_old_record([OPTION.to_owned()]);
+    }
+    Ok(own)
+}
+
+/// Runs until the node ends. An error stops the node.
+pub(super) async fn store(
+    option: Option<EventSetting>,
+    dir: PathBuf,
+    mut handle: NodeHandle,
+) -> Result<(), String> {
+    if let Some(option) = option {
+        apply(option, &dir, &mut handle).await?;
+    }
+    while pause(&mut handle).await {
+        let view = handle.view();
+        let events = handle.event_setting();
+        if is_admitted(&view) && events.since_us > 0 && events > view.settings.events {
+            let change = Settings {
+                events,
+                ..Settings::default()
+            };
+            merge(&handle, change).await;
         }
     }
+    Ok(())
+}
+
+/// Returns when the cluster has taken note of the option, or the node has ended.
+async fn apply(option: EventSetting, dir: &Path, handle: &mut NodeHandle) -> Result<(), String> {
+    while !is_admitted(&handle.view()) {
+        if !pause(handle).await {
+            return Ok(());
+        }
+    }
+    let view = handle.view();
+    let own = own_option(option, dir, &view)?;
+    let history = own.compare(&view);
+    let change = history.change(OPTION);
+    if change == Change::Outdated
+        && view.members.len() > 1
+        && view.settings.events.bits != option.bits
+    {
+        return Err(format!(
+            "`{OPTION}` conflicts with the cluster: a later edit on another node has replaced this \
+             value. Correct the option, or first give the cluster this value with CONFIG SET"
+        ));
+    }
+    while let Some(settings) = change_by(option, change, &handle.view()) {
+        if merge(handle, settings).await {
+            break;
+        }
+        if !pause(handle).await {
+            return Ok(());
+        }
+    }
+    let stored = view.settings.events;
+    let is_ignored = stored.since_us > 0 && stored.bits != option.bits && view.members.len() > 1;
+    let ignored = is_ignored.then_some(OPTION);
+    history.record(handle.clone(), ignored.as_slice()).await;
+    Ok(())
+}
+
+/// Whether the cluster has acknowledged this start.
+pub(crate) fn is_admitted(view: &ClusterView) -> bool {
+    matches!(view.standing, MemberState::Waiting | MemberState::Active)
+}
+
+/// Waits for a new view, or for a short time. Returns whether the node still runs.
+async fn pause(handle: &mut NodeHandle) -> bool {
+    tokio::time::timeout(PAUSE, handle.view_changed()).await != Ok(false)
 }
 
 /// Whether Raft has accepted the change. A merge is idempotent, and needs no request ID.
@@ -149,31 +178,25 @@ mod tests {
             view.settings
                 .configured_events
                 .extend(before.map(|bits| (view.me, bits)));
-            let change = change_by(set(100, option), &view);
-            assert_eq!(change.map(|it| it.events), result, "{stored:?} {before:?}");
+            let option = set(100, option);
+            let dir = tempfile::tempdir().unwrap();
+            let own = own_option(option, dir.path(), &view).unwrap();
+            let change = change_by(option, own.compare(&view).change(OPTION), &view);
+            let events = change.map(|settings| settings.events);
+            assert_eq!(events, result, "{stored:?} {before:?}");
         }
     }
 
     #[test]
-    fn an_edit_that_another_node_has_applied_undoes_no_later_one() {
-        let set = |since_us, bits| EventSetting { since_us, bits };
+    fn an_option_that_is_added_at_a_restart_is_an_edit() {
+        let option = EventSetting {
+            since_us: 100,
+            bits: 4,
+        };
         let mut view = three_members();
-        view.settings.events = set(7, 3);
-        view.settings.configured_events.insert(view.me, 3);
-        let own = own_change(&view);
-        for (history, result) in [
-            ([own, edit_to(2), edit_to(3)], set(7, 3)),
-            ([edit_to(2), edit_to(3), own], set(100, 2)),
-        ] {
-            std::sync::Arc::make_mut(&mut view.declarations).add(&history);
-            assert_eq!(change_by(set(100, 2), &view).unwrap().events, result);
-        }
-        view.settings.configured_events.clear();
         view.members.get_mut(&view.me).unwrap().boot = 2;
-        assert_eq!(
-            change_by(set(100, 4), &view).unwrap().events,
-            set(100, 4),
-            "added"
-        );
+        let dir = tempfile::tempdir().unwrap();
+        let own = own_option(option, dir.path(), &view).unwrap();
+        assert_eq!(own.compare(&view).change(OPTION), Change::Edit);
     }
 }

@@ -241,7 +241,11 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let openness = secrecy::warn_of_openness(effective.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
     let events = cluster_settings::option(&effective);
-    runtime.spawn(cluster_settings::store(events, handle.clone()));
+    let events = runtime.spawn(cluster_settings::store(
+        events,
+        data_dir.clone(),
+        handle.clone(),
+    ));
     let app = App::new(
         database,
         http::Settings {
@@ -309,6 +313,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             end = watched => end,
             () = init.notified() => End::ForInit,
             ended = startup => ended.map_or_else(End::Failure, |()| End::Restart),
+            Ok(Err(why)) = events => End::Failure(why),
             () = &mut serving => return Err(ServeError("the HTTP server failed".to_owned())),
         };
         // A service manager kills a process that says so and then runs on.

@@ -10,6 +10,7 @@ use mds_cli::output::Failure;
 use super::first_load::Choice;
 use super::new_cluster::NewCluster;
 use super::redis_conf::Directive;
+use super::setup::OnConflict;
 use super::translation::is_directive;
 use crate::config::{ConfigFlags, Origin, unquoted};
 
@@ -125,6 +126,11 @@ pub(crate) struct StartArgs {
     #[arg(long, env = "MYDATASTORE_NEW_CLUSTER", value_name = "WHEN", help_heading = CLUSTER)]
     #[arg(value_enum, default_value_t, ignore_case = true)]
     pub(super) new_cluster: NewCluster,
+    /// What to do with a password, user or eviction option that would undo a later change in the
+    /// cluster: `refuse` to start, `apply` it to the whole cluster, or `skip` it
+    #[arg(long, env = "MYDATASTORE_CONFLICTING_OPTIONS", value_name = "HOW")]
+    #[arg(value_enum, default_value_t, ignore_case = true, help_heading = CLUSTER)]
+    pub(super) conflicting_options: OnConflict,
     #[command(flatten)]
     flags: ConfigFlags,
 }

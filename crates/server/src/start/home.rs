@@ -7,19 +7,20 @@
 //! 2. A node that was told to join has that on disk before its token. It never creates a cluster
 //!    alone.
 
+use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
 use mds_cluster::membership::{Introduction, Probation, Rival};
-use mds_disk::atomic_file;
 use mds_disk::datadir::{DataDir, DirLock};
 use mds_disk::{RealDisk, datadir, directories};
 use mds_runtime::random_bytes;
 use mds_tls::Token;
 use mds_types::{ClusterId, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
+
+use crate::data_file::{contents, failed, replace};
 
 /// The join tokens, one per line.
 pub(super) const TOKEN_FILE: &str = "token";
@@ -200,26 +201,6 @@ fn open(dir: &Path, engine: &str) -> Result<(DirLock, DataDir), String> {
     let at = dir.display();
     let opened = opened.map_err(|error| format!("cannot use the data directory {at}: {error}"))?;
     Ok((lock, opened))
-}
-
-pub(super) fn contents(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, String> {
-    match fs::read(dir.join(name)) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed(dir, name, error)),
-    }
-}
-
-/// Replaces a file atomically. An unchanged file is not written, so a node starts on a full disk.
-pub(super) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), String> {
-    if contents(dir, name)?.as_deref() == Some(bytes) {
-        return Ok(());
-    }
-    atomic_file::write(&dir.join(name), "new", &[bytes]).map_err(|error| failed(dir, name, error))
-}
-
-pub(super) fn failed(dir: &Path, name: &str, error: impl std::fmt::Display) -> String {
-    format!("{}: {error}", dir.join(name).display())
 }
 
 #[cfg(test)]

@@ -20,7 +20,9 @@ use super::role::Role;
 use super::setup::ClusterSetup;
 use super::{admission, banner, default_keyspace, home};
 use crate::config::NodeConfig;
-use crate::serve::{ClientGate, cluster_settings};
+use crate::option_history::OwnOptions;
+use crate::serve::ClientGate;
+use crate::serve::cluster_settings::{self, is_admitted};
 
 /// A joining node that has not been admitted after this time logs the probable cause.
 const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
@@ -35,6 +37,9 @@ pub(super) struct Launch {
     pub(super) wanted: Wanted,
     pub(super) config: NodeConfig,
     pub(super) setup: ClusterSetup,
+    pub(super) own_options: OwnOptions,
+    /// Whether the ports are closed only until the edited options are applied.
+    pub(super) is_held_for_edits: bool,
     /// The option `notify-keyspace-events`.
     pub(super) events: Option<EventSetting>,
     /// The options that further nodes should be given too.
@@ -75,6 +80,13 @@ impl Launch {
         if !matches!(self.role, Role::Resume(_) | Role::Serve) {
             await_admission(&mut handle).await;
         }
+        if self.is_held_for_edits {
+            let admitted = timeout(ADMISSION_EXPECTED_WITHIN, until(&mut handle, is_admitted));
+            // Without a majority of the members, `status` and `reform` need the HTTP port.
+            if admitted.await.is_err() {
+                gate.open().await;
+            }
+        }
         if may_serve.wait_for(|may| *may).await.is_err() {
             return Ok(());
         }
@@ -111,7 +123,12 @@ impl Launch {
         let is_new_ring_of_several = is_founder && view.members.len() > 1;
         let mut warnings = self
             .setup
-            .apply(&handle, &self.config.data_dir, is_founder)
+            .apply(
+                &self.own_options,
+                &handle,
+                &self.config.data_dir,
+                is_founder,
+            )
             .await?;
         warnings.extend(self.await_events(&mut handle).await);
         if is_new_ring_of_several {
@@ -141,9 +158,7 @@ impl Launch {
         })
         .await;
         if handle.view().is_held_below_floor() {
-            self.setup
-                .apply_users(handle, &self.config.data_dir)
-                .await?;
+            self.setup.apply_users(&self.own_options, handle).await?;
             gate.open().await;
         }
         Ok(())
@@ -152,7 +167,7 @@ impl Launch {
     /// Waits until the cluster has taken note of the option. Says so if it keeps another value.
     async fn await_events(&self, handle: &mut NodeHandle) -> Option<&'static str> {
         let option = self.events?;
-        let is_noted = |view: &ClusterView| cluster_settings::change_by(option, view).is_none();
+        let is_noted = |view: &ClusterView| cluster_settings::is_noted(option, view);
         timeout(SETUP_PATIENCE, until(handle, is_noted))
             .await
             .ok()?;
@@ -194,10 +209,6 @@ impl Launch {
             }
         }
     }
-}
-
-fn is_admitted(view: &ClusterView) -> bool {
-    matches!(view.standing, MemberState::Waiting | MemberState::Active)
 }
 
 /// Waits for a view. If the node stops first, this never returns.

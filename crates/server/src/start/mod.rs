@@ -22,7 +22,6 @@ mod advice;
 mod args;
 mod banner;
 mod callers;
-mod declared;
 mod default_keyspace;
 mod first_load;
 mod home;
@@ -213,7 +212,12 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
             .is_some_and(|load| load.files.find().is_some());
     let holds_clients =
         is_alone || joins || may_load || !hosts.is_empty() && stored.is_cluster_by_itself();
-    let held = if holds_clients {
+    translation.setup.on_conflict = args.conflicting_options;
+    let own_options = translation.setup.own_options(&dir, stored.node);
+    let own_options = own_options.map_err(Failure::unavailable)?;
+    // An edit may be refused. A rolling restart must not take the node for ready before that.
+    let is_held_for_edits = !holds_clients && own_options.has_changes();
+    let held = if holds_clients || is_held_for_edits {
         Held::AllPorts
     } else if !stored.has_cluster() && translation.setup.password.is_some() {
         Held::RedisPorts
@@ -243,6 +247,8 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         wanted: Wanted { hosts, founding },
         config: effective.config.clone(),
         setup: translation.setup,
+        own_options,
+        is_held_for_edits,
         events,
         options: banner::options_to_repeat(&effective),
         is_listed: request.listed_as.is_some(),

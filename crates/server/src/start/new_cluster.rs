@@ -8,9 +8,10 @@ use mds_cli::output;
 use mds_cluster::membership::{Introduction, Objection};
 use mds_cluster::state::EventSetting;
 
-use super::setup::{ClusterSetup, digest};
+use super::setup::ClusterSetup;
 use crate::backup::NodeBackup;
 use crate::config::NodeConfig;
+use crate::option_history::digest;
 
 /// A backup location that does not answer within this time keeps no cluster from being founded.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(5);

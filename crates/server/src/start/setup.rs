@@ -8,29 +8,32 @@
 //! 2. In a larger cluster they only add what it has never had, so a joining or restarted node never
 //!    changes a password, brings back a deleted user, or makes a database evict keys.
 //! 3. A password that is left out stays until it is replaced.
-//! 4. Despite 2, an option that has [changed](super::declared) since this node's last start
-//!    applies, unless [another node has applied it](history). An empty password does not either,
+//! 4. Despite 2, an [edited](crate::option_history) option applies. An empty password does not,
 //!    because a variable that is not set gives one.
 //! 5. Despite 3, a user that was deleted in this node's files is deleted, and `rename-command`
 //!    applies to all users.
+//! 6. An edit that cannot apply without undoing a later change is a *conflict*. So is a password
+//!    of a new node that the cluster has never had. The node then changes nothing, and stops.
 
-mod history;
 mod limits;
+mod old_users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use mds_access::{DEFAULT, User};
 use mds_cluster::{ClusterView, MemberState};
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
+use mds_types::NodeId;
 
-use self::history::History;
-pub(super) use self::history::{Positions, digest};
-use self::limits::LastStart;
-pub(super) use self::limits::Limits;
-use super::declared::{Declared, DeclaredOptions};
+use self::limits::{LastStart, Limits, Plan};
+use crate::option_history::{self, Change, History, LEFT_OUT, OwnOptions, Value};
+
+/// The options of the node's last start.
+const RECORD_FILE: &str = "declared-options.json";
 
 /// How often, and how far apart, a member tries to make a change. Its peers may start later.
 const ATTEMPTS_MAX: u32 = 60;
@@ -39,9 +42,25 @@ const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 /// The names of options in the [`History`].
 const PASSWORD: &str = "requirepass";
 const LIMITS: &str = "maxmemory";
+const USER_PREFIX: &str = "user ";
+
+const PASSWORD_KEPT: &str = "the cluster keeps its password, which differs from the one given to \
+    this node: change it with `mydatastore user set --new-password default`";
+
+const USER_MISSING: &str = "this node's files declare a user that the cluster has deleted: remove \
+    its line, or add the user again with `mydatastore user set`";
 
 fn user_option(name: &str) -> String {
-    format!("user {name}")
+    format!("{USER_PREFIX}{name}")
+}
+
+/// The values of `--conflicting-options`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
+pub(super) enum OnConflict {
+    #[default]
+    Refuse,
+    Apply,
+    Skip,
 }
 
 /// What the options ask of the cluster.
@@ -59,6 +78,7 @@ pub(super) struct ClusterSetup {
     pub(super) database_bytes_max: Option<Option<u64>>,
     /// Whether only keys with a TTL are to be evicted.
     pub(super) is_volatile: bool,
+    pub(super) on_conflict: OnConflict,
 }
 
 /// What this node is the first to ask of the cluster.
@@ -67,6 +87,20 @@ struct Edits {
     /// The users that were added, changed or deleted.
     users: BTreeSet<String>,
     has_new_password: bool,
+}
+
+impl Edits {
+    fn of(history: &History<'_>, view: &ClusterView) -> Edits {
+        let users = history.changes().filter_map(|(option, change)| {
+            let name = option.strip_prefix(USER_PREFIX)?;
+            let is_new = change == Change::First && !view.access.users.contains_key(name);
+            (change == Change::Edit || is_new).then(|| name.to_owned())
+        });
+        Edits {
+            users: users.collect(),
+            has_new_password: history.change(PASSWORD) == Change::Edit,
+        }
+    }
 }
 
 impl ClusterSetup {
@@ -89,8 +123,37 @@ impl ClusterSetup {
         self.password.as_deref().filter(|text| !text.is_empty())
     }
 
-    fn declared_options(&self, view: &ClusterView) -> DeclaredOptions {
-        DeclaredOptions::of(self.given_password(), self.limits(), &view.me.to_string())
+    /// Compares the options with those of the last start in this directory, whose ID is `node`.
+    pub(super) fn own_options(
+        &self,
+        dir: &Path,
+        node: Option<NodeId>,
+    ) -> Result<OwnOptions, String> {
+        let mut own = OwnOptions::load(dir, RECORD_FILE)?;
+        let mut former = BTreeSet::new();
+        if self.has_file {
+            former.extend(own.recorded().cloned());
+            if let Some(node) = node.filter(|_| !own.has_record())
+                && let Some(names) = old_users::changed(&self.users, node, dir)?
+            {
+                former.extend(names.iter().map(|name| user_option(name)));
+                own.use_old_record(former.clone());
+            }
+        }
+        for option in &former {
+            let name = option.strip_prefix(USER_PREFIX);
+            if name.is_some_and(|name| !self.users.contains_key(name)) {
+                own.add(option, Value::Number(LEFT_OUT));
+            }
+        }
+        for (name, rules) in &self.users {
+            own.add(&user_option(name), Value::Secret(rules.join("\n")));
+        }
+        if let Some(password) = self.given_password() {
+            own.add(PASSWORD, Value::Secret(password.to_owned()));
+        }
+        own.add(LIMITS, Value::Number(Limits::encode(self.limits())));
+        Ok(own)
     }
 
     /// The users to change, each with its rules.
@@ -127,145 +190,149 @@ impl ClusterSetup {
         changes
     }
 
-    /// The users that this node's files add, change or delete.
-    fn edited_users(
+    /// The password and the users that conflict with the cluster's, each with the reason.
+    async fn access_conflicts(
         &self,
-        changed: Option<&BTreeSet<String>>,
+        history: &History<'_>,
+        handle: &NodeHandle,
+    ) -> Vec<(String, &'static str)> {
+        let view = handle.view();
+        let mut conflicts = Vec::new();
+        for (option, change) in history.changes() {
+            let reason = match change {
+                Change::Outdated => "a later edit on another node has replaced this value",
+                Change::Foreign if option == PASSWORD => "this cluster has another password",
+                _ => continue,
+            };
+            let is_conflict = match option.strip_prefix(USER_PREFIX) {
+                Some(name) => self.users.contains_key(name) || view.access.users.contains_key(name),
+                None => option == PASSWORD && self.has_wrong_password(handle).await,
+            };
+            if is_conflict {
+                conflicts.push((option.clone(), reason));
+            }
+        }
+        conflicts
+    }
+
+    async fn has_wrong_password(&self, handle: &NodeHandle) -> bool {
+        let Some(password) = self.given_password() else {
+            return false;
+        };
+        let login = Errand::LogIn {
+            name: DEFAULT.into(),
+            password: password.to_owned().into(),
+        };
+        let outcome = handle.run_errand(login).await;
+        matches!(outcome, Err(ErrandError::WrongPassword))
+    }
+
+    /// How the size limits change, and why that is a conflict if it is one.
+    fn plan_limits(
+        &self,
+        own: &OwnOptions,
+        change: Change,
         view: &ClusterView,
-        history: &mut History,
-    ) -> BTreeSet<String> {
-        let mut names = BTreeSet::from_iter(self.users.keys().cloned());
-        names.extend(changed.into_iter().flatten().cloned());
-        names.retain(|name| {
-            let option = user_option(name);
-            let is_new = || {
-                !view.access.users.contains_key(name)
-                    && history::latest(&view.declarations, &option).is_none()
-            };
-            let has_changed = changed.map_or_else(is_new, |changed| changed.contains(name));
-            let rules = self
-                .users
-                .get(name)
-                .map(|rules| format!("user\n{}", rules.join("\n")));
-            let value = || {
-                digest(
-                    &view.cluster.to_string(),
-                    &option,
-                    &rules.unwrap_or_default(),
-                )
-            };
-            history.is_edit(&view.declarations, &option, has_changed, value)
+        is_founder: bool,
+    ) -> (Plan, Option<String>) {
+        let limits = self.limits();
+        let edited = own.last_value(LIMITS).map(|own_value| {
+            // Another node may have applied an edit that this one has never started with.
+            let declared = option_history::latest(&view.declarations, LIMITS);
+            let in_force = Limits::decode(own_value).filter(|own| own.are_in_force(view));
+            LastStart::of(declared.map_or(in_force, Limits::decode))
         });
-        names
+        let Some(edited) = edited else {
+            let is_founder = is_founder || is_formed_with_this_start(view);
+            let first = limits::plan(limits, LastStart::Unknown, view, is_founder);
+            return (first, None);
+        };
+        let as_edit = limits::plan(limits, edited, view, is_founder);
+        let conflict = match change {
+            Change::Edit => as_edit.overruled(),
+            Change::Outdated if as_edit != Plan::default() => {
+                Some("a later edit on another node has replaced these limits".to_owned())
+            }
+            _ => None,
+        };
+        let plan = if conflict.is_some() && self.on_conflict == OnConflict::Apply {
+            limits::plan_for_all(limits, view)
+        } else if change == Change::Edit {
+            as_edit
+        } else {
+            limits::plan(limits, LastStart::of(limits), view, is_founder)
+        };
+        (plan, conflict)
     }
 
     /// Applies the options through a node that serves. Returns a sentence for each ignored one.
     pub(super) async fn apply(
         &self,
+        own: &OwnOptions,
         handle: &NodeHandle,
         dir: &Path,
         is_founder: bool,
     ) -> Result<Vec<&'static str>, String> {
         let view = handle.view();
-        let last = DeclaredOptions::load(dir)?;
-        let mut options = self.declared_options(&view);
-        let positions = last.as_ref().map(|last| last.positions.clone());
-        let mut history = History::new(positions.unwrap_or_default());
-
-        let is_other = |last: &DeclaredOptions| last.password_hash != options.password_hash;
-        let has_new_password = self.given_password().is_some_and(|password| {
-            let has_changed = last.as_ref().is_some_and(is_other);
-            let value = || digest(&view.cluster.to_string(), PASSWORD, password);
-            history.is_edit(&view.declarations, PASSWORD, has_changed, value)
-        });
-        let mut ignored = self
-            .apply_users_after(&mut history, handle, dir, is_founder, has_new_password)
-            .await?;
-
-        let limits = self.limits();
-        let has_changed = last.as_ref().is_some_and(|last| last.limits != limits);
-        let value = || Limits::encode(limits);
-        let has_new_limits =
-            has_changed && history.is_edit(&view.declarations, LIMITS, has_changed, value);
-        // Another node may have applied an edit that this one has never started with.
-        let declared = history::latest(&view.declarations, LIMITS).map(Limits::decode);
-        let last_start = match &last {
-            Some(last) if has_new_limits => {
-                let own = last.limits.filter(|limits| limits.are_in_force(&view));
-                LastStart::of(declared.unwrap_or(own))
+        let is_alone = is_founder || view.members.len() == 1;
+        let mut history = own.compare(&view);
+        let (plan, conflict) = self.plan_limits(own, history.change(LIMITS), &view, is_founder);
+        let mut conflicts = Vec::from_iter(conflict.map(|reason| (LIMITS.to_owned(), reason)));
+        if !is_alone {
+            let of_access = self.access_conflicts(&history, handle).await.into_iter();
+            conflicts.extend(of_access.map(|(option, reason)| (option, reason.to_owned())));
+        }
+        match self.on_conflict {
+            OnConflict::Refuse if !conflicts.is_empty() => return Err(refusal(&conflicts)),
+            OnConflict::Refuse | OnConflict::Skip => {}
+            OnConflict::Apply => {
+                for (option, _) in &conflicts {
+                    history.make_edit(option);
+                }
             }
-            Some(_) => LastStart::of(limits),
-            None => LastStart::Unknown,
-        };
-        let is_founder = is_founder || last.is_none() && is_formed_with_this_start(&view);
-        ignored.extend(limits::apply(limits, last_start, handle, is_founder).await?);
-        // Options that were ignored must not count as an edit that others catch up with.
-        let is_recorded =
-            |limits: Limits| declared.is_some() || limits.are_in_force(&handle.view());
-        if !has_changed && limits.is_some_and(is_recorded) {
-            history.is_edit(&view.declarations, LIMITS, has_changed, value);
         }
 
-        options.positions = history.note(handle.clone()).await;
-        // A node has to start on a full disk.
-        if let Err(error) = options.store(last.unwrap_or_default(), dir) {
-            tracing::warn!(error, "cannot record the options of this start");
+        let mut warnings = self.change_users(&history, handle, is_alone).await?;
+        warnings.extend(plan.warning());
+        plan.apply(handle).await?;
+
+        let mut ignored = Vec::new();
+        if warnings.contains(&PASSWORD_KEPT) {
+            ignored.push(PASSWORD);
         }
-        Ok(ignored)
+        let is_in_force = |limits: Limits| limits.are_in_force(&handle.view());
+        if !self.limits().is_some_and(is_in_force) {
+            ignored.push(LIMITS);
+        }
+        if history.record(handle.clone(), &ignored).await {
+            old_users::remove(dir);
+        }
+        Ok(warnings)
     }
 
-    /// Applies the users and the password to a cluster of an older release, which has no record of
-    /// earlier options. It needs only Raft.
-    pub(super) async fn apply_users(&self, handle: &NodeHandle, dir: &Path) -> Result<(), String> {
-        let mut history = History::default();
-        let is_founder = false;
-        let has_new_password = false;
-        self.apply_users_after(&mut history, handle, dir, is_founder, has_new_password)
+    /// Applies the users and the password to a cluster of an older release. It needs only Raft.
+    pub(super) async fn apply_users(
+        &self,
+        own: &OwnOptions,
+        handle: &NodeHandle,
+    ) -> Result<(), String> {
+        let view = handle.view();
+        let is_alone = view.members.len() == 1;
+        self.change_users(&own.compare(&view), handle, is_alone)
             .await
             .map(drop)
     }
 
-    async fn apply_users_after(
+    /// Returns a sentence for each ignored option.
+    async fn change_users(
         &self,
-        history: &mut History,
+        history: &History<'_>,
         handle: &NodeHandle,
-        dir: &Path,
-        is_founder: bool,
-        has_new_password: bool,
+        is_alone: bool,
     ) -> Result<Vec<&'static str>, String> {
         let view = handle.view();
-        let declared = self
-            .has_file
-            .then(|| Declared::of(&self.users, &view.me.to_string()));
-        let changed = declared
-            .as_ref()
-            .map_or(Ok(None), |users| users.changed(dir))?;
-        let edits = Edits {
-            users: self.edited_users(changed.as_ref(), &view, history),
-            has_new_password,
-        };
-        let is_alone = is_founder || view.members.len() == 1;
+        let edits = Edits::of(history, &view);
         let changes = self.user_changes(&view, &edits, is_alone);
-        let mut ignored = Vec::new();
-        let is_missing =
-            |name| !view.access.users.contains_key(name) && !changes.contains_key(name);
-        if self.users.keys().any(is_missing) {
-            ignored.push(
-                "this node's files declare a user that the cluster has deleted: remove its line, \
-                 or add the user again with `mydatastore user set`",
-            );
-        }
-        let is_kept = |name: &String| {
-            !self.users.contains_key(name)
-                && !edits.users.contains(name)
-                && view.access.users.contains_key(name)
-        };
-        if changed.iter().flatten().any(is_kept) {
-            ignored.push(
-                "the cluster keeps a user that was deleted in this node's files, because it was \
-                 added again after another node had deleted it: see `mydatastore user list`",
-            );
-        }
         for (name, rules) in &changes {
             let errand = Errand::SetUser {
                 name: name.clone().into(),
@@ -280,24 +347,29 @@ impl ClusterSetup {
             change(handle, &what, Errand::DeleteUsers { names }).await?;
             tracing::info!(target: "mds_audit", name, "user deleted: no file declares it any more");
         }
-        // A node has to start on a full disk.
-        if let Some(Err(error)) = declared.map(|it| it.store(dir)) {
-            tracing::warn!(error, "cannot record which users the files declare");
+        let mut warnings = Vec::new();
+        let is_missing =
+            |name| !view.access.users.contains_key(name) && !changes.contains_key(name);
+        if self.users.keys().any(is_missing) {
+            warnings.push(USER_MISSING);
         }
-        if let Some(password) = self.given_password().map(str::to_owned)
-            && changes.get(DEFAULT).is_none_or(Vec::is_empty)
-        {
-            let (name, password) = (DEFAULT.into(), password.into());
-            let login = handle.run_errand(Errand::LogIn { name, password }).await;
-            if matches!(login, Err(ErrandError::WrongPassword)) {
-                ignored.push(
-                    "the cluster keeps its password, which differs from the one given to this \
-                     node: change it with `mydatastore user set --new-password default`",
-                );
-            }
+        if changes.get(DEFAULT).is_none_or(Vec::is_empty) && self.has_wrong_password(handle).await {
+            warnings.push(PASSWORD_KEPT);
         }
-        Ok(ignored)
+        Ok(warnings)
     }
+}
+
+fn refusal(conflicts: &[(String, String)]) -> String {
+    let named = conflicts
+        .iter()
+        .map(|(option, reason)| format!("`{option}` conflicts with the cluster: {reason}. "));
+    format!(
+        "{}Nothing was changed. Correct the option, or start once with `--conflicting-options \
+         apply` to set it for the whole cluster, or with `--conflicting-options skip` to keep what \
+         the cluster has",
+        String::from_iter(named)
+    )
 }
 
 /// With seeds, `init` has formed the cluster while its nodes were waiting.

@@ -159,7 +159,8 @@ fn one_node_grows_to_three_under_writes_and_loses_nothing_with_the_first() {
         let second = Node::start(root, 1, &join);
         second.says("until a third node joins");
         assert_eq!(logged_in(1).call(&["GET", "before"]).unwrap(), "1");
-        let third = Node::start(root, 2, &[&join[..], &["--requirepass", "other"]].concat());
+        let other_password = ["--requirepass", "other", "--conflicting-options", "skip"];
+        let third = Node::start(root, 2, &[&join[..], &other_password].concat());
         for node in [&first, &second, &third] {
             node.says("3 nodes, 3 copies");
         }
@@ -388,13 +389,23 @@ fn an_edited_password_and_policy_reach_a_cluster_and_an_older_file_reverts_nothi
     let root = temp.path();
     let token = format!("{}/token", PORT + FIRST);
     let join = ["--join", &address(FIRST, 9101), "--token-file", &token];
-    let started = |number, password: &str, policy: &str| {
+    let launch = |number, password: &str, policy: &str, flags: &[&str]| {
         let conf = format!("requirepass \"{password}\"\nmaxmemory 1mb\nmaxmemory-policy {policy}");
         fs::write(root.join("redis.conf"), conf).unwrap();
         let join = if number == SECOND { &join[..] } else { &[] };
-        let node = Node::start(root, number, &[&["redis.conf"], join].concat());
+        Node::start(root, number, &[&["redis.conf"], join, flags].concat())
+    };
+    let started_with = |number, password: &str, policy: &str, flags: &[&str]| {
+        let node = launch(number, password, policy, flags);
         node.says("REDIS_URL=");
         node
+    };
+    let started =
+        |number, password: &str, policy: &str| started_with(number, password, policy, &[]);
+    let is_refused = |password: &str, policy: &str, cause: &str| {
+        let (code, log) = launch(SECOND, password, policy, &[]).ends();
+        let last_line = log.lines().last().unwrap();
+        assert!(code == Some(3) && last_line.contains(cause), "{log}");
     };
     let first = started(FIRST, "leaked", "allkeys-lru");
     let second = started(SECOND, "leaked", "allkeys-lru");
@@ -404,8 +415,17 @@ fn an_edited_password_and_policy_reach_a_cluster_and_an_older_file_reverts_nothi
     let first = started(FIRST, PASSWORD, "noeviction");
     drop(second);
     // The second file differs from that of this node's last start, and is outdated all the same.
-    for (password, policy) in [("leaked", "allkeys-lru"), ("interim", "volatile-lru")] {
-        let _second = started(SECOND, password, policy);
+    is_refused("interim", "allkeys-lru", "`requirepass` conflicts");
+    is_refused("leaked", "volatile-lru", "`maxmemory` conflicts");
+    for (password, policy, flags) in [
+        ("leaked", "allkeys-lru", &[][..]),
+        (
+            "interim",
+            "volatile-lru",
+            &["--conflicting-options", "skip"],
+        ),
+    ] {
+        let _second = started_with(SECOND, password, policy, flags);
         let mut client = logged_in(FIRST);
         let login = client.call(&["AUTH", password]).unwrap();
         assert!(login.starts_with("-WRONGPASS"), "{password}");
@@ -416,9 +436,95 @@ fn an_edited_password_and_policy_reach_a_cluster_and_an_older_file_reverts_nothi
     // An edit replaces the limits that are in force, although its node has never had them.
     drop(first);
     let _first = started(FIRST, PASSWORD, "allkeys-lru");
-    let _second = started(SECOND, PASSWORD, "volatile-random\nmaxmemory 2mb");
-    let size = logged_in(SECOND).call(&["CONFIG", "GET", "maxmemory"]);
-    assert_eq!(size.unwrap(), "maxmemory 2097152");
+    let second = started(SECOND, PASSWORD, "volatile-random\nmaxmemory 2mb");
+    let size = || {
+        logged_in(SECOND)
+            .call(&["CONFIG", "GET", "maxmemory"])
+            .unwrap()
+    };
+    assert_eq!(size(), "maxmemory 2097152");
+
+    // An edit that would undo a command changes nothing, not even the password beside it.
+    let raise = ["CONFIG", "SET", "maxmemory", "9mb"];
+    assert_eq!(logged_in(SECOND).call(&raise).unwrap(), "+OK");
+    drop(second);
+    let lower = "volatile-random\nmaxmemory 3mb";
+    is_refused("newer", lower, "in these databases: 0.");
+    logged_in(FIRST);
+    let _second = started_with(SECOND, PASSWORD, lower, &["--conflicting-options", "apply"]);
+    assert_eq!(size(), "maxmemory 3145728");
+}
+
+#[test]
+fn a_new_node_is_refused_with_a_password_that_the_cluster_has_never_had() {
+    const FIRST: u16 = 75;
+    const SECOND: u16 = 76;
+    let root = tempfile::tempdir().unwrap();
+    let first = Node::start(root.path(), FIRST, &["--requirepass", PASSWORD]);
+    first.says("REDIS_URL=");
+    let token = format!("{}/token", PORT + FIRST);
+    let peer = address(FIRST, 9101);
+    let join = |password| {
+        let options = [
+            "--join",
+            &peer,
+            "--token-file",
+            &token,
+            "--requirepass",
+            password,
+        ];
+        Node::start(root.path(), SECOND, &options)
+    };
+    // A service manager starts it again, which must not turn the password into an edit.
+    for _ in 0..2 {
+        let (code, log) = join("mistyped").ends();
+        let last_line = log.lines().last().unwrap();
+        assert!(
+            code == Some(3) && last_line.contains("has another password"),
+            "{log}"
+        );
+    }
+    let second = join(PASSWORD);
+    second.says("REDIS_URL=");
+    logged_in(SECOND);
+}
+
+#[test]
+fn a_node_that_catches_up_with_edits_of_the_keyspace_events_undoes_none() {
+    const FIRST: u16 = 77;
+    const SECOND: u16 = 78;
+    let root = tempfile::tempdir().unwrap();
+    let token = format!("{}/token", PORT + FIRST);
+    let join = ["--join", &address(FIRST, 9101), "--token-file", &token];
+    let launch = |number, events| {
+        let join = if number == SECOND { &join[..] } else { &[] };
+        let options = [&["--notify-keyspace-events", events], join].concat();
+        Node::start(root.path(), number, &options)
+    };
+    let started = |number, events| {
+        let node = launch(number, events);
+        node.says("REDIS_URL=");
+        node
+    };
+    let events = || reply(FIRST, "CONFIG GET notify-keyspace-events");
+    let first = started(FIRST, "Ex");
+    let second = started(SECOND, "Ex");
+    first.says("until a third node joins");
+    drop(first);
+    drop(started(FIRST, "Eg"));
+    let _first = started(FIRST, "El");
+    drop(second);
+    let (code, log) = launch(SECOND, "Eg").ends();
+    assert!(
+        code == Some(3) && log.contains("`notify-keyspace-events` conflicts"),
+        "{log}"
+    );
+    assert_eq!(events(), "notify-keyspace-events lE");
+
+    assert_eq!(reply(FIRST, "CONFIG SET notify-keyspace-events Eh"), "+OK");
+    let _second = started(SECOND, "El");
+    eventually(|| reply(SECOND, "CONFIG GET notify-keyspace-events") == events());
+    assert_eq!(events(), "notify-keyspace-events hE");
 }
 
 #[test]
@@ -456,7 +562,13 @@ fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing()
     let _first = started("user kept on\nuser edited off");
     drop(second);
     fs::write(root.join("old.acl"), "user kept on\nuser former on").unwrap();
-    let second = Node::start(root, 72, &["--aclfile", "old.acl"]);
+    let (code, log) = Node::start(root, 72, &["--aclfile", "old.acl"]).ends();
+    assert!(
+        code == Some(3) && log.contains("`user former` conflicts"),
+        "{log}"
+    );
+    let skipping = ["--aclfile", "old.acl", "--conflicting-options", "skip"];
+    let second = Node::start(root, 72, &skipping);
     second.says("a user that the cluster has deleted");
     assert_eq!(call(&["ACL", "USERS"]), "added default edited");
 }

@@ -7,7 +7,8 @@
 //!    not begin to delete keys.
 //! 2. Options make no database evict where a command has removed its limit or set a cap. Of any
 //!    other limit of a command, an edit may end the eviction of keys without a TTL, or all
-//!    eviction, and raise the size. Only a single node also lowers it.
+//!    eviction, and raise the size. Only a single node also lowers it. An edit that asks for more
+//!    is [overruled](Plan::overruled).
 //! 3. Leaving the options out removes the limits that they have set.
 
 use mds_cluster::ClusterView;
@@ -15,9 +16,9 @@ use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
 use mds_types::EvictionPolicy;
 use mds_types::database::DATABASE_COUNT;
-use serde::{Deserialize, Serialize};
 
 use super::change;
+use crate::option_history::LEFT_OUT;
 
 const KEPT: &str = "the cluster keeps the size limits of its databases, which differ from \
     maxmemory and maxmemory-policy: change them with `mydatastore database`";
@@ -29,8 +30,8 @@ const NOT_TURNED_ON: &str = "maxmemory-policy evicts nothing, because only an ed
 type Limit = Option<(u64, EvictionPolicy)>;
 
 /// What the options ask of every database.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub(in crate::start) struct Limits {
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct Limits {
     pub(super) bytes_max: Option<u64>,
     pub(super) is_volatile: bool,
 }
@@ -38,7 +39,7 @@ pub(in crate::start) struct Limits {
 impl Limits {
     /// As a value of the cluster's history: the size, and three flags below it.
     pub(super) fn encode(limits: Option<Limits>) -> u64 {
-        limits.map_or(0, |limits| {
+        limits.map_or(LEFT_OUT, |limits| {
             let bytes = limits.bytes_max.unwrap_or(0).min(u64::MAX >> 3);
             let has_size = u64::from(limits.bytes_max.is_some());
             (bytes << 3) | (has_size << 2) | (u64::from(limits.is_volatile) << 1) | 1
@@ -67,11 +68,48 @@ impl Limits {
     }
 }
 
-/// The limits to change, and a sentence for each part of the options that has no effect.
+/// The limits to change, and the part of the options that has no effect.
 #[derive(PartialEq, Debug, Default)]
-struct Plan {
+pub(super) struct Plan {
     changes: Vec<(u8, Limit)>,
-    ignored: Vec<&'static str>,
+    /// The databases that keep another limit than the options ask for.
+    kept: Vec<u8>,
+    /// Whether the options ask for `volatile-lru`, which no database uses.
+    is_turned_off: bool,
+}
+
+impl Plan {
+    /// Names the databases on which an edit would not take its whole effect.
+    pub(super) fn overruled(&self) -> Option<String> {
+        let databases = Vec::from_iter(self.kept.iter().map(u8::to_string));
+        (!databases.is_empty()).then(|| {
+            format!(
+                "the edit would evict keys that a command has protected, in these databases: {}",
+                databases.join(", ")
+            )
+        })
+    }
+
+    pub(super) fn warning(&self) -> Option<&'static str> {
+        if self.kept.is_empty() {
+            self.is_turned_off.then_some(NOT_TURNED_ON)
+        } else {
+            Some(KEPT)
+        }
+    }
+
+    /// Changes the limits through a node that serves.
+    pub(super) async fn apply(self, handle: &NodeHandle) -> Result<(), String> {
+        for (database, limit) in self.changes {
+            let errand = Errand::SetBound {
+                database,
+                bytes_max: limit.map(|(bytes, _)| bytes),
+                policy: limit.map(|(_, policy)| policy),
+            };
+            change(handle, &format!("limit database {database}"), errand).await?;
+        }
+        Ok(())
+    }
 }
 
 /// What the options have asked for before this start.
@@ -96,6 +134,29 @@ impl LastStart {
     }
 }
 
+/// What the options change, without undoing a command.
+pub(super) fn plan(
+    limits: Option<Limits>,
+    last: LastStart,
+    view: &ClusterView,
+    is_founder: bool,
+) -> Plan {
+    match limits {
+        Some(limits) => plan_with_options(limits, last, view, is_founder),
+        None => plan_without_options(last, view),
+    }
+}
+
+/// Gives every database the limit of the options, whatever commands have set.
+pub(super) fn plan_for_all(limits: Option<Limits>, view: &ClusterView) -> Plan {
+    let wanted = limits.and_then(Limits::limit);
+    let differing = (0..DATABASE_COUNT).filter(|database| view.limit_of(*database) != wanted);
+    Plan {
+        changes: differing.map(|database| (database, wanted)).collect(),
+        ..Plan::default()
+    }
+}
+
 fn plan_without_options(last: LastStart, view: &ClusterView) -> Plan {
     let was_set =
         |database: &u8| last.limit().is_some() && view.limit_of(*database) == last.limit();
@@ -104,11 +165,16 @@ fn plan_without_options(last: LastStart, view: &ClusterView) -> Plan {
             .filter(was_set)
             .map(|database| (database, None))
             .collect(),
-        ignored: Vec::new(),
+        ..Plan::default()
     }
 }
 
-fn plan(limits: Limits, last: LastStart, view: &ClusterView, is_founder: bool) -> Plan {
+fn plan_with_options(
+    limits: Limits,
+    last: LastStart,
+    view: &ClusterView,
+    is_founder: bool,
+) -> Plan {
     let is_repeated = last == LastStart::With(limits);
     let is_edited = last != LastStart::Unknown && !is_repeated;
     let replaced = last.limit();
@@ -116,7 +182,6 @@ fn plan(limits: Limits, last: LastStart, view: &ClusterView, is_founder: bool) -
     // In a larger cluster, commands have set the limits. They stay when it shrinks to one node.
     let has_always_been_alone = view.members.len() == 1 && !view.has_lost_members;
     let mut plan = Plan::default();
-    let mut is_any_kept = false;
     for database in 0..DATABASE_COUNT {
         let present = view.limit_of(database);
         let volatile = present.filter(|(_, policy)| *policy == EvictionPolicy::Volatile);
@@ -154,41 +219,15 @@ fn plan(limits: Limits, last: LastStart, view: &ClusterView, is_founder: bool) -
         if applied != present {
             plan.changes.push((database, applied));
         }
-        is_any_kept |= applied != wanted;
+        if applied != wanted {
+            plan.kept.push(database);
+        }
     }
-    if is_any_kept {
-        plan.ignored.push(KEPT);
-    } else if limits.is_volatile
+    plan.is_turned_off = limits.is_volatile
         && limits.bytes_max.is_some()
         && !may_begin_volatile
-        && view.volatile_databases.is_empty()
-    {
-        plan.ignored.push(NOT_TURNED_ON);
-    }
+        && view.volatile_databases.is_empty();
     plan
-}
-
-/// Applies the options through a node that serves. Returns a sentence for each ignored one.
-pub(super) async fn apply(
-    limits: Option<Limits>,
-    last: LastStart,
-    handle: &NodeHandle,
-    is_founder: bool,
-) -> Result<Vec<&'static str>, String> {
-    let view = handle.view();
-    let Plan { changes, ignored } = match limits {
-        Some(limits) => plan(limits, last, &view, is_founder),
-        None => plan_without_options(last, &view),
-    };
-    for (database, limit) in changes {
-        let errand = Errand::SetBound {
-            database,
-            bytes_max: limit.map(|(bytes, _)| bytes),
-            policy: limit.map(|(_, policy)| policy),
-        };
-        change(handle, &format!("limit database {database}"), errand).await?;
-    }
-    Ok(ignored)
 }
 
 #[cfg(test)]
@@ -231,13 +270,15 @@ mod tests {
         let last = LastStart::With(all_keys(Some(100)));
         let mut view = cluster(3);
         view.bounds = [(2, 100), (3, 900)].into();
-        let planned = |limits| plan(limits, last, &view, false);
+        let planned = |limits| plan_with_options(limits, last, &view, false);
         assert_eq!(planned(all_keys(Some(100))).changes, []);
         assert_eq!(planned(all_keys(None)).changes, [(2, None), (3, None)]);
         let resized = planned(volatile(Some(500)));
         let only_policy = Some((900, EvictionPolicy::Volatile));
         assert_eq!(resized.changes, [(2, WANTED), (3, only_policy)]);
-        assert_eq!(resized.ignored, [KEPT]);
+        assert_eq!(resized.warning(), Some(KEPT));
+        assert!(resized.overruled().unwrap().contains(": 0, 1, 3, 4, "));
+        assert_eq!(planned(all_keys(None)).overruled(), None);
         let raised = all_keys(Some(1_000));
         assert_eq!(
             planned(raised).changes,
@@ -251,11 +292,14 @@ mod tests {
         for members in [1, 3] {
             let view = cluster(members);
             let all = Vec::from_iter((0..DATABASE_COUNT).map(|database| (database, WANTED)));
-            assert_eq!(plan(setup, LastStart::Unknown, &view, true).changes, all);
-            let existing = plan(setup, LastStart::Unknown, &view, false);
             assert_eq!(
-                (existing.changes, existing.ignored),
-                (vec![], vec![NOT_TURNED_ON])
+                plan_with_options(setup, LastStart::Unknown, &view, true).changes,
+                all
+            );
+            let existing = plan_with_options(setup, LastStart::Unknown, &view, false);
+            assert_eq!(
+                (existing.warning(), existing.changes),
+                (Some(NOT_TURNED_ON), vec![])
             );
         }
     }
@@ -265,19 +309,20 @@ mod tests {
         let mut view = cluster(1);
         view.bounds = [(2, 500), (3, 900), (4, 500)].into();
         view.volatile_databases = [2, 3].into();
-        let changes =
-            |bytes_max| plan(volatile(bytes_max), LastStart::Unknown, &view, false).changes;
+        let changes = |bytes_max| {
+            plan_with_options(volatile(bytes_max), LastStart::Unknown, &view, false).changes
+        };
         assert_eq!(changes(Some(500)), [(3, WANTED), (4, None)]);
         assert_eq!(changes(None), [(4, None)]);
         let mut survivor = view.clone();
         survivor.has_lost_members = true;
         assert_eq!(
-            plan(volatile(None), LastStart::Unknown, &survivor, false).ignored,
-            [KEPT]
+            plan_with_options(volatile(None), LastStart::Unknown, &survivor, false).warning(),
+            Some(KEPT)
         );
         view.members = cluster(3).members;
-        let member = plan(volatile(Some(500)), LastStart::Unknown, &view, false);
-        assert_eq!((member.changes, member.ignored), (vec![], vec![KEPT]));
+        let member = plan_with_options(volatile(Some(500)), LastStart::Unknown, &view, false);
+        assert_eq!((member.warning(), member.changes), (Some(KEPT), vec![]));
     }
 
     #[test]
@@ -289,9 +334,9 @@ mod tests {
         let last = LastStart::With(limits);
         let mut view = cluster(1);
         view.bounds = [(2, 100), (3, 900)].into();
-        let repeated = plan(limits, last, &view, false);
+        let repeated = plan_with_options(limits, last, &view, false);
         assert_eq!(repeated.changes, []);
-        assert_eq!(repeated.ignored, [KEPT]);
+        assert_eq!(repeated.warning(), Some(KEPT));
         assert_eq!(plan_without_options(last, &view).changes, [(2, None)]);
         assert_eq!(plan_without_options(LastStart::Without, &view).changes, []);
     }
@@ -301,7 +346,7 @@ mod tests {
         for members in [1, 3] {
             let mut view = cluster(members);
             view.size_caps.insert(4, 900);
-            let changes = |last| plan(volatile(Some(500)), last, &view, false).changes;
+            let changes = |last| plan_with_options(volatile(Some(500)), last, &view, false).changes;
             assert_eq!(changes(LastStart::With(volatile(Some(100)))), []);
             let added = changes(LastStart::Without);
             assert!(added.contains(&(3, WANTED)) && !added.contains(&(4, WANTED)));
