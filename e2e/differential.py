@@ -84,10 +84,10 @@ def comparable(reply: Any, is_unordered: bool = False) -> Any:
 
 
 def fate_of(replies: list[Any]) -> Fate:
-    errors = [str(reply) for reply in replies if isinstance(reply, ReplyError)]
-    if any(error.startswith("UNKNOWN") for error in errors):
+    codes = {str(reply).partition(" ")[0] for reply in replies if isinstance(reply, ReplyError)}
+    if "UNKNOWN" in codes:
         return Fate.UNKNOWN
-    return Fate.REFUSED if any(error.startswith(REFUSALS) for error in errors) else Fate.DONE
+    return Fate.DONE if codes.isdisjoint(REFUSALS) else Fate.REFUSED
 
 
 class Comparison:
