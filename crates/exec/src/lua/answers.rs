@@ -43,7 +43,14 @@ const DEPTH_MAX: usize = 16;
 const DRAWN_KEYS_MAX: u64 = 16_384;
 
 const NOT_NAMED: &str = "ERR a script can call this command only if its text names it, as in \
-    redis.call('info')";
+    redis.call('info'), or if the name is one of its arguments";
+
+/// The question for the number of the client's database. Its answer is nil on the Cluster port, and
+/// an error from a front-end of release 0.6.0.
+pub const DATABASE_QUESTION: &str = "mds.database";
+
+/// The first line of the last section of `INFO`.
+const KEYSPACE_HEADING: &str = "# Keyspace\r\n";
 
 /// The words of a command. Those of `PUBLISH` and `SPUBLISH` lack the message.
 pub type Question = Vec<Bytes>;
@@ -188,6 +195,28 @@ fn stored_keys(pattern: &[u8], db: &WorkingSet) -> Result<Vec<Bytes>, Unlisted> 
     Ok(stored_keys::list(db, pattern, None, u64::MAX)?.keys)
 }
 
+/// The lines of `INFO keyspace`, with this number of keys in one database.
+fn with_key_count(keyspace: &str, database: i64, keys: i64) -> String {
+    let numbers_of = |line: &str| {
+        let words = line.split(|letter: char| !letter.is_ascii_digit());
+        let mut numbers = words.filter_map(|word| word.parse::<i64>().ok());
+        let database = numbers.next()?;
+        Some((
+            database,
+            [numbers.next()?, numbers.next()?, numbers.next()?],
+        ))
+    };
+    let mut counts: BTreeMap<i64, [i64; 3]> = keyspace.lines().filter_map(numbers_of).collect();
+    let [counted, expiring, _] = counts.entry(database).or_default();
+    *counted = keys;
+    *expiring = keys.min(*expiring);
+    counts.retain(|_, [keys, ..]| *keys > 0);
+    let line = |(database, [keys, expiring, average_ms]): (i64, [i64; 3])| {
+        format!("db{database}:keys={keys},expires={expiring},avg_ttl={average_ms}\r\n")
+    };
+    counts.into_iter().map(line).collect()
+}
+
 /// The questions of one run.
 #[derive(Default)]
 pub(crate) struct Inquiry {
@@ -205,9 +234,6 @@ pub(crate) struct Inquiry {
     /// The keys that answers have looked at since [`Inquiry::take_steps`].
     visited: usize,
 }
-
-const SCAN_NOT_NAMED: &str = "ERR to continue from the cursor of an earlier call, the script's \
-    text must name the command, as in redis.call('scan', ...)";
 
 /// The run has to end, because it needs an answer.
 pub(crate) struct Interrupted;
@@ -296,8 +322,8 @@ impl Inquiry {
             let keys = self.matching(&call.request.pattern, &answers.listings, db)?;
             return Ok(keys.map(|keys| call.reply(keys, 0, db)));
         }
-        if self.answers.is_none() && self.scans.is_foreign(call.request.cursor) {
-            return Ok(Err(db.over_limit(SCAN_NOT_NAMED)));
+        if self.answers.is_none() {
+            self.scans.adopt(call.request.cursor, db, &mut self.visited);
         }
         let step = self
             .scans
@@ -394,6 +420,9 @@ impl Inquiry {
             Err(Unlisted::NoSource) => {}
         }
         let Some(reply) = answers.replies.get(words) else {
+            if spec.handler == Handler::Info {
+                self.want(vec![DATABASE_QUESTION.into()]);
+            }
             return self.interrupt(spec.name, words.to_vec(), db);
         };
         self.visited += db.keys().count();
@@ -407,7 +436,28 @@ impl Inquiry {
                 Ok(Reply::Integer(keys.saturating_add(db.keys_gained()).max(0)))
             }
             (Handler::RandomKey, Reply::Array(sample)) => return self.draw(sample, db),
+            (Handler::Info, Reply::Verbatim(_, text)) => return self.info(text, &answers, db),
             _ => Ok(reply.clone()),
+        })
+    }
+
+    /// The front-end's `INFO`, with the number of keys that the script's database has now.
+    fn info(&mut self, text: &Bytes, answers: &Answers, db: &mut WorkingSet) -> Answered {
+        let database = answers.replies.get(&[DATABASE_QUESTION.into()][..]);
+        let sections = str::from_utf8(text).ok();
+        let sections = sections.and_then(|text| text.rsplit_once(KEYSPACE_HEADING));
+        let (Some(Reply::Integer(database)), Some((others, keyspace)), Some(dbsize)) =
+            (database, sections, mds_commands::find_public(b"DBSIZE"))
+        else {
+            return Ok(Ok(Reply::verbatim(text.clone())));
+        };
+        Ok(match self.ask(dbsize, &[dbsize.name.into()], db)? {
+            Ok(Reply::Integer(keys)) => {
+                let keyspace = with_key_count(keyspace, *database, keys);
+                let text = format!("{others}{KEYSPACE_HEADING}{keyspace}");
+                Ok(Reply::verbatim(text.into()))
+            }
+            refused => refused,
         })
     }
 

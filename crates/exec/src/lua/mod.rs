@@ -46,7 +46,7 @@ mod text;
 mod trace;
 mod values;
 
-pub use answers::{Answers, Question};
+pub use answers::{Answers, DATABASE_QUESTION, Question};
 pub use kept::limit_kept_memory;
 pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy, check_loads_in_redis};
 pub use listings::{Listings, NO_LISTINGS};

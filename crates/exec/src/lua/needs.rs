@@ -2,10 +2,11 @@
 //!
 //! Such a script is sent again after each question, so later commands of its pipeline have to wait
 //! for it. That must be known before it runs. Queues use words like `'wait'` and `'info'` as data,
-//! so a name counts only as the first argument of a call.
+//! so a name in the text counts only as the first argument of a call.
 
 use std::sync::LazyLock;
 
+use bytes::Bytes;
 use mds_commands::{Handler, Spec, all};
 
 /// The commands to look for. To search these is faster than a lookup.
@@ -18,6 +19,12 @@ static COMMANDS: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
 
 /// The longest name of a command that needs an answer.
 const NAME_BYTES_MAX: usize = "randomkey".len();
+
+/// The command of this name, if it needs an answer.
+fn named(name: &[u8]) -> Option<&'static Spec> {
+    let is_named = |spec: &&Spec| spec.name.as_bytes().eq_ignore_ascii_case(name);
+    COMMANDS.iter().copied().find(is_named)
+}
 
 /// What a script may ask.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -41,27 +48,37 @@ impl Needs {
             let mut near = after.iter().take(NAME_BYTES_MAX + 1);
             let length = near.position(|byte| !byte.is_ascii_alphabetic());
             let length = length.filter(|length| after[*length] == text[at]);
-            let named = |length: usize| {
-                let is_named =
-                    |it: &&&Spec| it.name.as_bytes().eq_ignore_ascii_case(&after[..length]);
-                COMMANDS.iter().find(is_named)
-            };
-            let Some(spec) = length.and_then(named) else {
+            let Some(spec) = length.and_then(|length| named(&after[..length])) else {
                 continue;
             };
             let call = || before_call(&text[..at]);
-            match spec.handler {
-                Handler::Keys | Handler::Scan => {
-                    needs.listings = true;
-                    needs.pages |= spec.handler == Handler::Scan;
-                }
-                Handler::Publish | Handler::Spublish => {
-                    needs.subscribers |= call().is_some_and(expects_value);
-                }
-                _ => needs.replies |= call().is_some(),
+            let is_used = match spec.handler {
+                Handler::Keys | Handler::Scan => true,
+                Handler::Publish | Handler::Spublish => call().is_some_and(expects_value),
+                _ => call().is_some(),
+            };
+            if is_used {
+                needs = needs.with_command(spec);
             }
         }
         needs
+    }
+
+    /// These, and the needs of a script that calls the commands which its arguments name.
+    #[must_use]
+    pub fn with_arguments(self, arguments: &[Bytes]) -> Needs {
+        let commands = arguments.iter().filter_map(|argument| named(argument));
+        commands.fold(self, Needs::with_command)
+    }
+
+    fn with_command(mut self, spec: &Spec) -> Needs {
+        match spec.handler {
+            Handler::Keys | Handler::Scan => self.listings = true,
+            Handler::Publish | Handler::Spublish => self.subscribers = true,
+            _ => self.replies = true,
+        }
+        self.pages |= spec.handler == Handler::Scan;
+        self
     }
 
     /// What is left to ask if a sequencer runs the script, lists its keys and counts subscribers.

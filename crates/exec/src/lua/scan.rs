@@ -140,14 +140,33 @@ impl ScanCall {
 pub(super) struct Scans {
     /// The keys of the working set that a scan has yet to return, by the name of its next page.
     own_keys: BTreeMap<Question, BTreeSet<Bytes>>,
-    /// The key of each cursor that this run has made.
-    cursors: BTreeMap<u64, Bytes>,
+    /// The key of each cursor that this run has made or adopted. `None` stands before all keys.
+    cursors: BTreeMap<u64, Option<Bytes>>,
 }
 
 impl Scans {
-    /// Whether the cursor comes from outside this run, so that only a front-end has its page.
-    pub(super) fn is_foreign(&self, cursor: u64) -> bool {
-        cursor != 0 && !self.cursors.contains_key(&cursor)
+    /// Searches the keys for that of a cursor from outside this run, because no front-end will read
+    /// its page. If the key is gone, the scan begins again: `SCAN` allows duplicates, but no gaps.
+    pub(super) fn adopt(&mut self, cursor: u64, db: &WorkingSet, visited: &mut usize) {
+        if cursor == 0 || self.cursors.contains_key(&cursor) {
+            return;
+        }
+        let Some(source) = db.source() else {
+            return;
+        };
+        let mut found = None;
+        let mut next = Some(Bytes::new());
+        // If the keys cannot be listed, the page cannot be either, and says why.
+        while found.is_none()
+            && let Some(first) = next
+            && let Ok(page) = source.keys_from(b"", &first, db.now_ms())
+        {
+            *visited += 1;
+            let mut keys = page.keys.into_iter();
+            found = keys.find(|key| source.cursor_after(key) == cursor);
+            next = page.next;
+        }
+        self.cursors.insert(cursor, found);
     }
 
     /// Answers a call, and adds the keys that it looks at to `visited`.
@@ -175,6 +194,7 @@ impl Scans {
         let mut keys = BTreeSet::new();
         let after = self.cursors.get(&request.cursor);
         let listed = if after.is_some() || request.cursor == 0 {
+            let after = after.and_then(Option::as_ref);
             stored_keys::list(db, &request.pattern, after, request.count)
         } else {
             Err(Unlisted::NoSource)
@@ -188,7 +208,7 @@ impl Scans {
                 let cursor_after = |last: &Bytes| Some(db.source()?.cursor_after(last));
                 request.cursor = listed.last.as_ref().and_then(cursor_after).unwrap_or(0);
                 self.cursors
-                    .extend(listed.last.map(|last| (request.cursor, last)));
+                    .extend(listed.last.map(|last| (request.cursor, Some(last))));
             }
             Err(Unlisted::Refused(why)) => return Ok(Err(db.over_limit(why))),
             Err(Unlisted::Later) => return Err(request),

@@ -45,7 +45,7 @@ pub(super) fn script_of(call: &Call<'_>, spec: &Spec) -> Result<Script, Cow<'sta
     Ok(scripts::for_client(
         call,
         script,
-        library.needs,
+        library.needs.with_arguments(arguments),
         function.is_read(),
     ))
 }

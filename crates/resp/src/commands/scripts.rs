@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use mds_commands::{Args, Flags, Handler, Reply, Spec, find_public};
-use mds_exec::{Needs, Program, Script};
+use mds_exec::{DATABASE_QUESTION, Needs, Program, Script};
 use mds_node::wire::{News, Publish};
 
 use super::strings::words_of;
 use super::{
     Action, Call, Planned, connection, handlers, is_one_server, keyed, ok, reply, reply_when_synced,
 };
+use crate::connection::space::Space;
 use crate::jobs::{Job, RandomKey, ScriptQueries};
 use crate::pipeline::answer::Answer;
 
@@ -37,6 +38,7 @@ pub(super) fn script_of(
     let hash = hash.unwrap_or_else(|| call.shared.scripts.add(&text));
     let needs = call.shared.scripts.needs(&hash);
     let needs = needs.unwrap_or_else(|| script.needs());
+    let needs = needs.with_arguments(arguments);
     let is_read = spec.has(Flags::READONLY) || call.conn.client.is_on_replica_port;
     Ok(for_client(call, script, needs, is_read))
 }
@@ -109,6 +111,12 @@ pub(super) fn run(call: &mut Call<'_>, script: Script) -> Planned {
 /// or the job that finds it. It changes nothing, whatever the question is.
 pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
     let unexpected = || Reply::Error("ERR this command cannot be called from a script".into());
+    if call.arg(0) == DATABASE_QUESTION.as_bytes() {
+        return Ok(match call.conn.space {
+            Space::Database(database) => Reply::Integer(database.into()),
+            Space::Cluster | Space::EachDatabase => Reply::Nil,
+        });
+    }
     let Some(spec) = find_public(call.arg(0)) else {
         return Ok(unexpected());
     };

@@ -35,6 +35,34 @@ fn a_script_hears_what_its_client_would() {
 }
 
 #[test]
+fn an_argument_may_name_the_command() {
+    let mut client = Client::single();
+    client.text("MSET a 1 b 1");
+    for command in ["dbsize", "INFO keyspace", "pubsub channels", "scan 0"] {
+        let inside = client.text(&format!(
+            "EVAL return(redis.call(unpack(ARGV))) 0 {command}"
+        ));
+        assert_eq!(inside, client.text(command), "{command}");
+    }
+}
+
+#[test]
+fn info_counts_the_changes_of_its_script() {
+    let mut client = Client::single();
+    client.text("SET a 1\r\nSELECT 5\r\nSET a 1\r\nSELECT 3");
+    let line = |database, keys| format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n");
+    for (change, own) in [
+        ("'mset','k',1,'l',1", line(3, 2)),
+        ("'del','k','l'", String::new()),
+    ] {
+        let text = format!("redis.call({change}) return redis.call('info','keyspace')");
+        let said = eval(&mut client, &text);
+        let expected = format!("# Keyspace\r\n{}{own}{}\r\n", line(0, 1), line(5, 1));
+        assert!(said.ends_with(&expected), "{said}");
+    }
+}
+
+#[test]
 fn only_the_last_run_has_an_effect() {
     let mut client = Client::single();
     client.send_as_other("SUBSCRIBE 2");

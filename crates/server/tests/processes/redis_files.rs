@@ -334,14 +334,20 @@ fn scripts_and_transactions_continue_the_scan_of_an_earlier_call() {
     let cursor = first_page.strip_suffix(" a b").unwrap();
     let script = "return(redis.call('scan',ARGV[1]))";
     assert_eq!(call(&format!("EVAL {script} 0 {cursor}")), "0 c d e");
-    let computed = call(&format!(
-        "EVAL return(redis.call(unpack(ARGV))) 0 scan {cursor}"
-    ));
-    assert!(computed.contains("must name the command"), "{computed}");
+    for (name, given) in [("ARGV[2]", "scan"), ("'sc'..ARGV[2]", "an")] {
+        let script = format!("return(redis.call({name},ARGV[1]))");
+        assert_eq!(
+            call(&format!("EVAL {script} 0 {cursor} {given}")),
+            "0 c d e"
+        );
+    }
     for line in ["MULTI", "DEL d", &format!("SCAN {cursor}"), "DEL e"] {
         assert!(call(line).starts_with('+'), "{line}");
     }
     assert_eq!(call("EXEC"), ":1 0 c e :1");
+    assert_eq!(call("DEL b"), ":1");
+    let script = "return(redis.call('sc'..'an',ARGV[1]))";
+    assert_eq!(call(&format!("EVAL {script} 0 {cursor}")), "0 a c");
 }
 
 #[test]
