@@ -509,7 +509,7 @@ spec:
                     type: string
                   nodes:
                     default: Required
-                    description: TLS mode between nodes.
+                    description: TLS mode between nodes. It has no effect on a cluster with a generated join token.
                     enum:
                     - Disabled
                     - Optional

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service as KubeService, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, PodSpec, Service as KubeService, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -73,6 +73,9 @@ const OWN_VOLUMES: [&str; 3] = ["data", "hosts", "tls"];
 /// Where pods have what comes from the Secrets of `tls`.
 const TLS_DIRECTORY: &str = "/etc/mydatastore-tls";
 
+/// The entry of the Secret with the join token, and its file beside those of `tls`.
+pub(crate) const TOKEN_KEY: &str = "token";
+
 /// Where a node has its volume, and stores everything.
 const DATA_DIRECTORY: &str = "/data";
 
@@ -90,6 +93,8 @@ pub struct Setting<'a> {
     pub restarted_at: Option<&'a str>,
     /// How nodes speak, by the present template.
     pub speech: Speech,
+    /// Whether a join token protects the traffic between nodes, instead of `speech.nodes`.
+    pub has_token: bool,
     /// Which objects keep the defaults of an earlier operator.
     pub inherited: Inherited,
     /// Where the operator runs.
@@ -608,19 +613,25 @@ fn pod(store: &MyDataStore, name: &str, setting: &Setting<'_>, node: Value) -> V
     if setting.domains.is_some() {
         volumes.push(json!({"name": "hosts", "configMap": {"name": format!("{name}-hosts")}}));
     }
+    let files = |name: &str, keys: &[&str]| {
+        let items = keys.iter().map(|key| json!({"key": key, "path": key}));
+        json!({"secret": {"name": name, "items": items.collect::<Vec<Value>>()}})
+    };
+    let mut sources = Vec::new();
+    if setting.has_token {
+        sources.push(files(&token_secret(name), &[TOKEN_KEY]));
+    }
     if let Some(tls) = &spec.tls
         && let Some(secret) = store.tls_secret_name()
         && speech.has_certificate()
     {
-        let files = |name: &str, keys: &[&str]| {
-            let items = keys.iter().map(|key| json!({"key": key, "path": key}));
-            json!({"secret": {"name": name, "items": items.collect::<Vec<Value>>()}})
-        };
-        let mut sources = vec![files(&secret, &["tls.crt", "tls.key", "ca.crt"])];
+        sources.push(files(&secret, &["tls.crt", "tls.key", "ca.crt"]));
         if speech.nodes.is_some() {
             let name = tls.gossip_secret_name.as_ref().unwrap_or(&secret);
             sources.push(files(name, &["gossip.key"]));
         }
+    }
+    if !sources.is_empty() {
         // Readable for the node by its group, and for nobody else.
         let projected = json!({"defaultMode": 0o440, "sources": sources});
         volumes.push(json!({"name": "tls", "projected": projected}));
@@ -663,11 +674,28 @@ pub(crate) fn without_empty(mut object: Value) -> Value {
 
 /// The value of a setting in the environment of a pod's node.
 pub fn setting_of<'a>(pod: &'a Pod, setting: &str) -> Option<&'a str> {
+    setting_in(pod.spec.as_ref()?, setting)
+}
+
+fn setting_in<'a>(pod: &'a PodSpec, setting: &str) -> Option<&'a str> {
     let name = variable_name(setting);
-    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let mut containers = pod.containers.iter();
     let node = containers.find(|one| one.name == NODE_CONTAINER)?;
     let variable = node.env.iter().flatten().find(|one| one.name == name)?;
     variable.value.as_deref()
+}
+
+/// The Secret with the join token of a cluster.
+pub(crate) fn token_secret(name: &str) -> String {
+    format!("{name}-join-token")
+}
+
+/// Whether the nodes have a join token, by their template or else by one of them. Nodes with and
+/// without one cannot talk to each other, so this never changes. `None`: there are no nodes.
+pub(crate) fn has_token(set: Option<&StatefulSet>, pod: Option<&Pod>) -> Option<bool> {
+    let template = set.and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
+    let pod = template.or_else(|| pod?.spec.as_ref())?;
+    Some(setting_in(pod, "token_file").is_some())
 }
 
 /// How a pod's node speaks: its environment says so.
@@ -765,6 +793,11 @@ fn container(
     }
     env.extend(base(&name, &namespace));
     env.extend(speech_environment(speech));
+    if setting.has_token {
+        let file = format!("{TLS_DIRECTORY}/{TOKEN_KEY}");
+        env.push(variable("token_file", &file));
+        env.push(variable("tls_nodes", "required"));
+    }
     env.extend(settings);
     env.extend(spec.pods.env.iter().cloned());
     let mut ports = vec![
@@ -781,7 +814,7 @@ fn container(
         args = json!(["serve", "--config", format!("{HOSTS_DIRECTORY}/$(HOST)")]);
         mounts.push(json!({"name": "hosts", "mountPath": HOSTS_DIRECTORY, "readOnly": true}));
     }
-    if speech.has_certificate() {
+    if speech.has_certificate() || setting.has_token {
         mounts.push(json!({"name": "tls", "mountPath": TLS_DIRECTORY, "readOnly": true}));
     }
     let mut body = json!({

@@ -573,7 +573,7 @@ pub struct Tls {
     /// TLS mode for Redis and HTTP clients.
     #[serde(default = "required")]
     pub clients: TlsMode,
-    /// TLS mode between nodes.
+    /// TLS mode between nodes. It has no effect on a cluster with a generated join token.
     #[serde(default = "required")]
     pub nodes: TlsMode,
 }

@@ -189,8 +189,12 @@ impl<D: Database> Context<D> {
             finalizers.push(FINALIZER.to_owned());
             self.set_finalizers(store, &finalizers).await?;
         }
-        let secrets = secrets::read(self.client.clone(), &namespace, store).await?;
+        let mut secrets = secrets::read(self.client.clone(), &namespace, store).await?;
         let mut seen = self.look(store, &secrets.access).await?;
+        // In a cluster that begins without `tls`, a join token takes the place of `tls.nodes`.
+        let of_nodes = children::has_token(seen.stateful_set.as_ref(), seen.pods.values().next());
+        let has_token = of_nodes.unwrap_or(store.spec.tls.is_none());
+        secrets.speech.nodes.take_if(|_| has_token);
         let mut warnings = self.withdraw(store, &seen).await;
         warnings.extend(seen.observed.oom_kills().map(|message| Warning {
             reason: status::OOM_KILLED,
@@ -221,6 +225,7 @@ impl<D: Database> Context<D> {
             first_size: first_size.as_deref(),
             restarted_at: restarted_at.as_deref(),
             speech: secrets.speech.with(&speeches),
+            has_token,
             inherited: Inherited::of(seen.stateful_set.as_ref(), service.as_ref()),
             operator_namespace: &self.namespace,
             domains: domains.as_ref(),
@@ -236,6 +241,12 @@ impl<D: Database> Context<D> {
             Some(refusal) => Err(refusal),
             None => self.apply_children(store, &seen, &setting).await?,
         };
+        if applied.is_ok() && has_token && !store.spec.paused {
+            let kept = generated::keep_token(self.client.clone(), store, of_nodes.is_some());
+            if let Err(problem) = kept.await? {
+                applied = Err(Round::failure("Secret", problem, SOON));
+            }
+        }
         if applied.is_ok() && admission.lacks_passwords && !store.spec.paused {
             applied = Err(match generated::begin(self.client.clone(), store).await? {
                 Ok(()) => Round::new("Password", "generating a password".to_owned(), SOON),

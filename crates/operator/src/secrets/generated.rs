@@ -1,6 +1,7 @@
-//! The passwords that the operator generates for a cluster whose `users` leave out `default`.
+//! The passwords that the operator generates for a cluster whose `users` leave out `default`, and
+//! the [join token](keep_token).
 //!
-//! They are in three Secrets, which have no owner and so stay with the volumes. The rest of the
+//! The passwords are in three Secrets, which have no owner and so stay with the volumes. The rest of the
 //! operator sees a resource that names these Secrets, as a person could have written it. No pod
 //! refers to them, so they restart nothing.
 //!
@@ -17,6 +18,7 @@ use base64::prelude::BASE64_STANDARD;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt};
+use mds_tls::Token;
 use serde_json::json;
 
 use super::{Read, Reader, allowed};
@@ -77,6 +79,38 @@ pub(crate) async fn begin(
     let name = operator_secret(store);
     let created = reader.login(store, &name, OPERATOR_USER).await;
     reported(FIELD, created.map(drop))
+}
+
+/// Creates the Secret with the join token, unless nodes exist that have another. The inner error is
+/// a problem in words.
+pub(crate) async fn keep_token(
+    client: Client,
+    store: &MyDataStore,
+    has_nodes: bool,
+) -> Result<Result<(), String>, kube::Error> {
+    let namespace = store.namespace().unwrap_or_default();
+    let reader = Reader(Api::namespaced(client, &namespace));
+    let name = children::token_secret(&store.name_any());
+    let key = children::TOKEN_KEY;
+    let kept = async {
+        let secret = match reader.find(&name).await? {
+            Some(secret) => Read::new(&name, secret),
+            None if has_nodes => {
+                return Err(Problem::Reported(format!(
+                    "the Secret {name} is lost: create it with the output of `mydatastore token \
+                     --new` in `{key}`, and then delete all pods at once"
+                )));
+            }
+            None => {
+                let token = Token::new(random_bytes()?).reveal();
+                reader.create(store, &name, &[(key, &token)]).await?
+            }
+        };
+        let tokens = Token::all_in(secret.text(key)?.as_bytes());
+        tokens.map_err(|why| format!("`{key}` in the Secret {name}: {why}"))?;
+        Ok(())
+    };
+    reported("the join token", kept.await)
 }
 
 /// Reads the generated Secrets, and restores those that are missing. `generated` has what was
@@ -178,12 +212,16 @@ fn completed(store: &MyDataStore) -> MyDataStoreSpec {
 
 /// 256 random bits as hexadecimal digits, which need no escaping in a URL.
 fn random_password() -> Result<String, String> {
+    Ok(random_bytes()?.map(|byte| format!("{byte:02x}")).concat())
+}
+
+fn random_bytes() -> Result<[u8; 32], String> {
     let mut bytes = [0_u8; 32];
     let random = mds_tls::provider().secure_random;
     random
         .fill(&mut bytes)
         .map_err(|_| "the system's random number generator failed")?;
-    Ok(bytes.map(|byte| format!("{byte:02x}")).concat())
+    Ok(bytes)
 }
 
 impl Reader {

@@ -145,8 +145,8 @@ async fn rounds_go_on_while_a_slow_api_server_lists_the_resources() {
     settle(&world, "creation").await;
     world.silence("shop-1");
     world.server.objects().latency = Duration::from_millis(1_200);
-    // A round has fewer than 30 calls.
-    operate(&world, 40).await;
+    // That is the time of one round, and a few further calls.
+    operate(&world, 42).await;
     assert_eq!(condition(&world, "Degraded"), "True: down: shop-1");
 }
 

@@ -13,6 +13,13 @@ use crate::{
 const PASSWORD: &str = "shop-default-password";
 const OPERATOR: &str = "shop-operator-login";
 const METRICS: &str = "shop-metrics-login";
+const TOKEN: &str = "shop-join-token";
+
+fn secret_names(world: &World) -> Vec<String> {
+    let objects = world.server.objects();
+    let secrets = objects.of("secrets");
+    secrets.map(|(name, _)| name.to_owned()).collect()
+}
 
 fn password_in(world: &World, secret: &str) -> String {
     let secret = object(world, "secrets", secret);
@@ -62,7 +69,7 @@ async fn running() -> World {
 }
 
 /// A cluster of release 0.6.0 that this operator has taken over.
-async fn released() -> World {
+pub(crate) async fn released() -> World {
     let cases: Vec<Value> = serde_json::from_str(include_str!("released.json")).unwrap();
     let world = World::new(cases[0]["spec"].clone());
     for plural in ["statefulsets", "services"] {
@@ -121,7 +128,7 @@ async fn clients_wait_for_a_declared_password_too() {
     put(&world, "app", &[("password", "two")]);
     settle(&world, "the Secret is there").await;
     assert_eq!(world.ways_in(), [true; 2]);
-    assert_eq!(world.server.objects().of("secrets").count(), 2);
+    assert_eq!(secret_names(&world), ["app", "own", TOKEN]);
     assert_eq!(named_secret(&world), None);
 }
 
@@ -224,7 +231,7 @@ async fn a_released_cluster_gets_a_password_only_on_request() {
     let world = released().await;
     recreate(&world);
     settle(&world, "a new resource on the old volumes").await;
-    assert_eq!(world.server.objects().of("secrets").count(), 0);
+    assert_eq!(secret_names(&world), [TOKEN]);
     assert!(world.inner().is_open());
     assert_eq!(world.ways_in(), [true; 2]);
 
@@ -254,7 +261,7 @@ async fn only_the_field_asks_for_no_password() {
     world.inner().may_be_open = true;
     set(&world, "generatePassword", json!(false));
     settle(&world, "creation").await;
-    assert_eq!(world.server.objects().of("secrets").count(), 0);
+    assert_eq!(secret_names(&world), [TOKEN]);
     assert_eq!(world.ways_in(), [true; 2]);
 
     for (field, is_open) in [

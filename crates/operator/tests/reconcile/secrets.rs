@@ -7,8 +7,11 @@ use base64::prelude::BASE64_STANDARD;
 use mds_operator::crd::TlsMode;
 use serde_json::{Value, json};
 
+use crate::passwords::released;
 use crate::world::World;
-use crate::{Part, THREE, THREE_ACTIVE, THREE_VOLUMES, check, context, ended, run, settle, spec};
+use crate::{
+    Part, THREE, THREE_ACTIVE, THREE_VOLUMES, check, context, ended, object, run, settle, spec,
+};
 
 const AUTHORITY: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
 
@@ -53,12 +56,48 @@ async fn said(world: &World) -> String {
         .message
 }
 
+fn template(world: &World) -> String {
+    object(world, "statefulsets", "shop")["spec"]["template"].to_string()
+}
+
+#[test]
+fn a_new_cluster_closes_its_peer_port_with_a_token_and_keeps_it() {
+    const SECRET: &str = "shop-join-token";
+    run(async {
+        let world = World::new(spec());
+        settle(&world, "creation").await;
+        let token = object(&world, "secrets", SECRET);
+        let assert_closed = || {
+            let template = template(&world);
+            let required = json!({"name": "MYDATASTORE_TLS_NODES", "value": "required"});
+            for part in [SECRET, "MYDATASTORE_TOKEN_FILE", &required.to_string()] {
+                assert!(template.contains(part), "{part}: {template}");
+            }
+            assert!(!template.contains("gossip.key"), "{template}");
+            assert_eq!(object(&world, "secrets", SECRET), token);
+        };
+        assert_closed();
+
+        put_all(&world);
+        world.edit(secure);
+        settle(&world, "TLS for clients").await;
+        assert_eq!(world.client_modes(), [TlsMode::Required; 3]);
+        assert_closed();
+
+        // A pod with another token could not reach the others.
+        world.server.objects().remove("secrets", SECRET);
+        let told = said(&world).await;
+        assert!(told.contains("shop-join-token is lost"), "{told}");
+        assert!(world.server.objects().get("secrets", SECRET).is_none());
+    });
+}
+
 /// The world looks that no two nodes speak in ways that the other does not understand.
 #[test]
 fn a_running_cluster_goes_over_to_tls_and_back() {
     run(async {
-        let world = World::new(spec());
-        settle(&world, "creation").await;
+        let world = released().await;
+        assert!(!template(&world).contains("TOKEN_FILE"));
         put_all(&world);
         world.edit(secure);
         settle(&world, "to TLS").await;
