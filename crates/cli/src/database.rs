@@ -1,5 +1,6 @@
 //! `database`: the size of each database of the single Redis, and which of them are caches.
 
+use std::io::{IsTerminal, stdin, stdout};
 use std::time::Duration;
 
 use clap::Args;
@@ -10,7 +11,7 @@ use ureq::http::Method;
 
 use super::NodeArgs;
 use super::diagnostics::disk_usage;
-use crate::client::Call;
+use crate::client::{Call, Client};
 use crate::output::{self, Failure};
 
 /// How long the command waits for a new count before it shows the previous one.
@@ -27,7 +28,8 @@ pub struct DatabaseArgs {
     bytes_max: Option<u64>,
     /// With volatile-lru, only keys with a TTL count against the limit and are evicted; with
     /// allkeys-lru, all keys; with noeviction, writes that add data get OOM and nothing is evicted
-    /// [default: the database's policy, or allkeys-lru]
+    /// [default: the database's policy; if it has none, allkeys-lru in a script, and an error at a
+    /// terminal]
     #[arg(long, requires = "bytes_max", conflicts_with = "unbounded", value_parser = policy)]
     policy: Option<EvictionPolicy>,
     /// Remove the size limit, so that the database keeps all keys
@@ -62,6 +64,19 @@ struct Row {
     bytes: Option<u64>,
 }
 
+/// Refuses to choose a policy for a person, who may mean a cap. Scripts rely on `allkeys-lru`.
+fn require_limit(client: &Client, number: u8) -> Result<(), Failure> {
+    let limits = client.get::<DatabasesBody>("/v1/databases")?.databases;
+    let is_limited = |limit: &DatabaseBody| limit.database == number && limit.bytes_max.is_some();
+    if limits.iter().any(is_limited) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "say what database {number} does above the limit: --policy noeviction refuses writes, \
+         --policy volatile-lru deletes keys with a TTL, and --policy allkeys-lru deletes any keys"
+    )))
+}
+
 /// Runs `database`.
 pub fn database(args: &DatabaseArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
@@ -71,6 +86,8 @@ pub fn database(args: &DatabaseArgs) -> Result<(), Failure> {
             // An older node refuses the field.
             if let Some(policy) = args.policy {
                 wanted["policy"] = policy.name().into();
+            } else if !args.unbounded && stdin().is_terminal() && stdout().is_terminal() {
+                require_limit(&client, number)?;
             }
             let call = Call::new(Method::PUT, format!("/v1/databases/{number}"));
             vec![client.call(&call.json(&wanted))?.success()?.json()?]

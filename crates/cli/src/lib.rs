@@ -39,10 +39,16 @@ pub mod user;
 pub mod verify;
 pub mod wait;
 
+use std::ffi::OsString;
+use std::sync::LazyLock;
+
 use clap::Args;
 
 use crate::client::{Client, LoginArgs};
 use crate::output::Failure;
+
+/// The command line as it was typed. The process reads it before it overwrites the secrets in it.
+pub static ARGUMENTS: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args_os().collect());
 
 /// Which node to talk to, and how to print.
 #[derive(Args, Clone, Debug)]

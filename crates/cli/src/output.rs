@@ -49,6 +49,12 @@ impl Failure {
         self.code
     }
 
+    /// The same failure in other words.
+    #[must_use]
+    pub fn reworded(self, reword: impl FnOnce(&str) -> String) -> Failure {
+        Failure::new(self.code, reword(&self.message))
+    }
+
     /// Prints it and gives the exit code.
     pub fn report(self) -> ExitCode {
         let label = match std::io::stderr().is_terminal() {

@@ -8,14 +8,18 @@ use ureq::http::{Method, StatusCode};
 use crate::client::{Call, Client};
 use crate::output::{self, Failure, good_or_bad};
 
-/// Prints the plan. It fails if the cluster would refuse the change.
-pub(crate) fn show(client: &Client, body: &RingChangeBody, is_json: bool) -> Result<(), Failure> {
+pub(crate) fn ask(client: &Client, body: &RingChangeBody) -> Result<Plan, Failure> {
     let call = Call::new(Method::POST, "/v1/plan").json(body);
     let reply = client.call(&call).map_err(Failure::unavailable)?;
     if reply.status == StatusCode::NOT_FOUND {
         return Err(Failure::usage("this node cannot plan a change: upgrade it"));
     }
-    let plan: Plan = reply.success()?.json()?;
+    Ok(reply.success()?.json()?)
+}
+
+/// Prints the plan. It fails if the cluster would refuse the change.
+pub(crate) fn show(client: &Client, body: &RingChangeBody, is_json: bool) -> Result<(), Failure> {
+    let plan = ask(client, body)?;
     output::json_or_show(is_json, &plan, print)?;
     let refusals = Vec::from_iter(plan.refusals.iter().map(|refusal| refusal.text.as_str()));
     if refusals.is_empty() {

@@ -7,8 +7,10 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use mds_http::bodies::{NodesValue, QuorumValue, ReplicasValue, RingChangeBody, TransitionBody};
-use mds_types::Replication;
+use mds_http::bodies::{
+    NodesValue, QuorumValue, ReplicasValue, RingBody, RingChangeBody, TransitionBody,
+};
+use mds_types::{ClusterConfig, Replication};
 
 use super::NodeArgs;
 use crate::client::{
@@ -97,7 +99,8 @@ pub struct PlanArgs {
 /// Arguments of `join`.
 #[derive(Args, Debug)]
 pub struct JoinArgs {
-    /// Keep this many replicas afterwards, such as us=3,eu=2 to add a region [default: unchanged]
+    /// Keep this many replicas afterwards, such as us=3,eu=2 to add a region [default: 3 once a
+    /// ring of one or two nodes has three, and otherwise unchanged]
     #[arg(long, value_name = "N")]
     n: Option<ReplicasValue>,
     #[command(flatten)]
@@ -202,11 +205,11 @@ pub struct QuorumArgs {
     #[arg(long, value_name = "N")]
     n: Option<ReplicasValue>,
     /// Number of replicas that must answer a read (R), `local` or `each` [default: unchanged, or a
-    /// majority with new regions]
+    /// majority with --n]
     #[arg(long, value_name = "R")]
     r: Option<QuorumValue>,
     /// Number of replicas that must store a write (W), `local` or `each` [default: unchanged, or a
-    /// majority with new regions]
+    /// majority with --n]
     #[arg(long, value_name = "W")]
     w: Option<QuorumValue>,
     #[command(flatten)]
@@ -279,11 +282,37 @@ pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
 
 /// Runs `join`.
 pub fn join(args: &JoinArgs) -> Result<(), Failure> {
-    of_nodes("join", &args.joining, args.n.clone())?;
+    let client = args.joining.short.ask.node.client()?;
+    let n = match &args.n {
+        Some(n) => Some(n.clone()),
+        None => grown_n(&client, &args.joining.nodes)?,
+    };
+    of_nodes("join", &args.joining, n)?;
     if !args.joining.short.dry_run {
-        super::status::note_too_few_replicas(&args.joining.short.ask.node.client()?);
+        super::status::note_too_few_replicas(&client);
     }
     Ok(())
+}
+
+/// The usual N, if the ring has been too small for it until these nodes join.
+fn grown_n(client: &Client, joining: &[String]) -> Result<Option<ReplicasValue>, Failure> {
+    let usual = ClusterConfig::default().replicas;
+    let ring: RingBody = client.get("/v1/ring")?;
+    let holders = ring.members.iter().filter(|member| member.weight > 0);
+    let before = holders.count();
+    if ring.n >= usual || before >= usual.into() || !ring.regions.is_empty() {
+        return Ok(None);
+    }
+    let join = RingChangeBody {
+        nodes: joining.to_vec(),
+        ..asking("join")
+    };
+    // Only a plan knows zones and weights. It fails for a node that is about to become a member.
+    let after = crate::plan::ask(client, &join).map_or(before + joining.len(), |plan| {
+        let holders = plan.nodes.iter().filter(|node| node.weight > Some(0));
+        holders.count()
+    });
+    Ok((after >= usual.into()).then_some(usual.into()))
 }
 
 /// Runs `leave`.

@@ -41,16 +41,10 @@ pub(super) fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<Ri
         )),
     };
     let forced = asked.force;
-    let r = asked.r.map(|quorum| quorum.0);
-    let w = asked.w.map(|quorum| quorum.0);
     let with_new_n = || -> Result<RingChange, String> {
-        let quorums = match asked.n.clone().map(|replicas| replicas.0) {
-            None => None,
-            Some(n @ Replication::Count(_)) => Some(Quorums::new(n, r, w)),
-            Some(Replication::ByRegion(_)) => Some(quorums(view, asked)?),
-        };
+        let quorums = asked.n.as_ref().map(|_| quorums(view, asked));
         Ok(RingChange {
-            quorums,
+            quorums: quorums.transpose()?,
             forced,
             ..RingChange::default()
         })
@@ -93,7 +87,7 @@ pub(super) fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<Ri
                 reweigh: weights_of(view, asked)?,
                 ..with_new_n()?
             };
-            if asked.n.is_none() && (r.is_some() || w.is_some()) {
+            if asked.n.is_none() && (asked.r.is_some() || asked.w.is_some()) {
                 change.quorums = Some(quorums(view, asked)?);
             }
             RingRequest::Planned(PlannedChange {
@@ -200,7 +194,11 @@ fn quorums(view: &ClusterView, asked: &RingChangeBody) -> Result<Quorums, String
     let n = asked.n.clone().map(|replicas| replicas.0);
     let r = asked.r.map(|quorum| quorum.0);
     let w = asked.w.map(|quorum| quorum.0);
-    Ok(config.quorums().changed(n, r, w))
+    Ok(match n {
+        // The R and W of a smaller N would let reads miss acknowledged writes.
+        Some(n @ Replication::Count(_)) => Quorums::new(n, r, w),
+        n => config.quorums().changed(n, r, w),
+    })
 }
 
 /// The member of this name or id.

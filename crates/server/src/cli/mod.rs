@@ -21,6 +21,7 @@ mod settings;
 #[cfg(feature = "simulator")]
 mod simulate;
 
+use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
@@ -272,7 +273,7 @@ Example:
     /// Change the replication factor N and the quorums R and W
     #[command(after_help = "\
 Examples:
-  mydatastore quorums --n 5 --r 3 --w 3 --wait       omitted values stay unchanged
+  mydatastore quorums --n 5 --wait                   five copies, with majorities as R and W
   mydatastore quorums --n us=2,eu=3 --wait           make eu the primary region")]
     Quorums(ring::QuorumArgs),
     /// Let a ring change continue without a permanently failed member
@@ -427,13 +428,13 @@ the workload's parameters, the metrics and six experiments.")]
     Simulate(simulate::SimulateArgs),
     /// Show the key counts and sizes of the 16 databases, or set a size limit
     #[command(after_help = "\
-A database with a size limit is a cache: above the limit, it evicts the least recently used keys \
-of any type. With --policy volatile-lru it evicts only keys with a TTL. With --policy noeviction \
-it refuses writes instead. A database without a limit never evicts.
+Above its size limit, a database with --policy allkeys-lru evicts the least recently used keys of \
+any type. With volatile-lru it evicts only keys with a TTL. With noeviction it refuses writes \
+instead. A database without a limit never evicts.
 
 Examples:
   mydatastore database
-  mydatastore database 3 --bytes-max 10GB
+  mydatastore database 3 --bytes-max 10GB --policy allkeys-lru
   mydatastore database 0 --bytes-max 2GB --policy volatile-lru
   mydatastore database 1 --bytes-max 50GB --policy noeviction
   mydatastore database 3 --unbounded")]
@@ -491,18 +492,25 @@ Examples:
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let words = std::env::args_os().collect();
+    let words = mds_cli::ARGUMENTS.clone();
     process_list::hide_secrets();
-    let cli = match options::parse(words) {
+    let hide = |message: &str| process_list::without_secrets(message, &words);
+    let cli = match options::parse(words.clone()) {
         Ok(cli) => cli,
         Err(error) => {
+            let message = error.to_string();
+            let hidden = hide(&message);
             // Help and version also come this way, with exit code 0. Nothing can be done when even
             // this cannot be printed.
-            let _ = error.print();
+            let _ = if hidden == message || !error.use_stderr() {
+                error.print()
+            } else {
+                std::io::stderr().write_all(hidden.as_bytes())
+            };
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    run(cli.command).unwrap_or_else(Failure::report)
+    run(cli.command).unwrap_or_else(|failure| failure.reworded(hide).report())
 }
 
 /// Runs a command. Those that choose their exit code return it, and the others exit with 0.

@@ -1,7 +1,8 @@
-//! Hides the secrets of the command line from the process list, which every account can read.
+//! Hides the secrets of the command line from error messages, and from the process list, which
+//! every account can read.
 //!
-//! They stay visible from the start of the process until this has run. Files and variables have no
-//! such moment.
+//! There they stay visible from the start of the process until this has run. Files and variables
+//! have no such moment.
 
 use std::ffi::OsString;
 use std::ops::Range;
@@ -19,6 +20,9 @@ const SECRET_OPTIONS: [&[u8]; 7] = [
     b"--tls-client-key-file-pass",
 ];
 
+/// Its second value, the new name of a command, is a secret.
+const RENAME_OPTION: &[u8] = b"--rename-command";
+
 /// Makes two words of one that has an option with a secret, a space, and the value.
 pub(super) fn split_secret_option(word: OsString) -> Vec<OsString> {
     match word.to_str().and_then(|word| word.split_once(' ')) {
@@ -27,6 +31,27 @@ pub(super) fn split_secret_option(word: OsString) -> Vec<OsString> {
         }
         _ => vec![word],
     }
+}
+
+/// A message without the secrets of those words of the command line that it quotes. A secret that
+/// is a word by itself is left alone, because it may be as common as `a`, and no error quotes it.
+pub(super) fn without_secrets(message: &str, words: &[OsString]) -> String {
+    let mut message = message.to_owned();
+    for word in words {
+        let word = word.as_encoded_bytes();
+        let Some(secret) = secret_in(word) else {
+            continue;
+        };
+        // The signs around it tell it from other text.
+        let before = String::from_utf8_lossy(&word[..secret.start][secret.start - 1..]);
+        let after = String::from_utf8_lossy(word.get(secret.end..=secret.end).unwrap_or_default());
+        let secret = String::from_utf8_lossy(&word[secret]);
+        if !secret.is_empty() {
+            let shown = format!("{before}{secret}{after}");
+            message = message.replace(&shown, &format!("{before}***{after}"));
+        }
+    }
+    message
 }
 
 /// Overwrites the secrets among the arguments of this process, or warns if it cannot.
@@ -73,10 +98,12 @@ fn masked(line: &[u8]) -> Vec<u8> {
             None => {
                 if SECRET_OPTIONS.contains(&&*word) {
                     following = vec![true];
-                } else if word == b"--rename-command" {
+                } else if word == RENAME_OPTION {
                     following = vec![true, false];
+                } else if word.starts_with(RENAME_OPTION) && !word.contains(&b' ') {
+                    following = vec![true];
                 }
-                value_of_option(word).or_else(|| password_of_url(word))
+                secret_in(word)
             }
         };
         word[secret.unwrap_or_default()].fill(b'*');
@@ -84,12 +111,17 @@ fn masked(line: &[u8]) -> Vec<u8> {
     line
 }
 
-/// The value in `--option=value`, or after a space in the same word, if it is a secret.
-fn value_of_option(word: &[u8]) -> Option<Range<usize>> {
-    let sign = word.iter().position(|byte| b"= ".contains(byte))?;
-    SECRET_OPTIONS
-        .contains(&&word[..sign])
-        .then_some(sign + 1..word.len())
+/// The secret within a word: the password of a URL, or what follows a secret option and `=` or a
+/// space.
+fn secret_in(word: &[u8]) -> Option<Range<usize>> {
+    let sign = word.iter().position(|byte| b"= ".contains(byte));
+    match sign.map(|sign| (&word[..sign], sign + 1)) {
+        Some((option, start)) if SECRET_OPTIONS.contains(&option) => Some(start..word.len()),
+        Some((RENAME_OPTION, _)) => {
+            Some(word.iter().rposition(|byte| *byte == b' ')? + 1..word.len())
+        }
+        _ => password_of_url(word),
+    }
 }
 
 #[cfg(test)]
@@ -107,6 +139,10 @@ mod tests {
                 "--rename-command CONFIG ab x",
                 "--rename-command CONFIG ** x",
             ),
+            (
+                "--rename-command=CONFIG ab x",
+                "--rename-command=CONFIG ** x",
+            ),
             ("start --token=a=b", "start --token=***"),
             ("--password --token x", "--password ******* x"),
             ("start --token-file token", "start --token-file token"),
@@ -118,5 +154,11 @@ mod tests {
             let shown = masked(line.replace(' ', "\0").as_bytes());
             assert_eq!(shown, expected.replace(' ', "\0").as_bytes(), "{line}");
         }
+    }
+
+    #[test]
+    fn an_option_and_its_secret_may_be_one_word() {
+        let shown = masked(b"--requirepass a b\0--rename-command CONFIG ab");
+        assert_eq!(shown, b"--requirepass ***\0--rename-command CONFIG **");
     }
 }

@@ -121,7 +121,8 @@ pub(crate) fn main_with(
              the kernel may kill this node"
         );
     }
-    let (ended, code) = match secrecy::misconfiguration(&effective.config) {
+    let refusal = secrecy::misconfiguration(&effective.config);
+    let (ended, code) = match refusal.or_else(|| secrecy::open_peer_port(&effective)) {
         Some(error) => (Err(error), EXIT_MISCONFIGURED),
         None => (live(effective, startup), EXIT_FAILED),
     };

@@ -1,16 +1,18 @@
 //! Certificates and keys of a node, while it runs; and what it has to say about itself without
 //! them.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mds_cluster::ClusterView;
+use mds_disk::datadir;
 use mds_runtime::{NodeHandle, Protection, users_of};
 use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError, Token, token};
 
 use super::ServeError;
-use crate::config::{Effective, NodeConfig, ProtectedMode, TlsMode};
+use crate::config::{Effective, NodeConfig, Origin, ProtectedMode, TlsMode};
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -32,6 +34,30 @@ pub(super) fn misconfiguration(config: &NodeConfig) -> Option<ServeError> {
     let error = keyring(config, requires_tls_1_3).err();
     let error = error.filter(|error| !matches!(error, TlsError::File { .. }))?;
     Some(ServeError::new("cannot set up TLS", error))
+}
+
+/// Refuses a new node whose peer port would give full access beyond one private network, although
+/// nobody has chosen that. A node that has run before has to go on talking to its cluster.
+pub(super) fn open_peer_port(effective: &Effective) -> Option<ServeError> {
+    let config = &effective.config;
+    let is_confined = match config.peer_listen.ip() {
+        IpAddr::V4(ip) => ip.is_loopback() || ip.is_private(),
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local(),
+    };
+    let is_open = !is_confined && config.tls_nodes == TlsMode::Off;
+    let is_chosen = effective.origin("tls_nodes") != Origin::Default
+        || protection(effective) == Protection::Off;
+    // The slot is taken later, and may be that of an existing node.
+    let may_have_run = datadir::is_inhabited(&config.data_dir)
+        || config.data_dir.to_string_lossy().contains(super::SLOT);
+    (is_open && !is_chosen && !may_have_run).then(|| {
+        ServeError(format!(
+            "any host that reaches {} could act as a node, without a password. Give all nodes the \
+             same token_file (`mydatastore token --new`), and set tls_nodes to `required`. To join \
+             nodes without TLS, or on a trusted network, set tls_nodes to `off`",
+            config.peer_listen
+        ))
+    })
 }
 
 fn keyring(config: &NodeConfig, requires_tls_1_3: bool) -> Result<Option<Keyring>, TlsError> {

@@ -1,6 +1,10 @@
-//! Options and variables that are meant for clients, given to what runs nodes.
+//! Options and variables that are given in the wrong place, or left out.
 
-use crate::cluster::lab::{Lab, mydatastore};
+use std::process::{Command, Stdio};
+
+use mds_testkit::process::Process;
+
+use crate::cluster::lab::{Lab, mydatastore, program};
 
 #[test]
 fn variables_of_clients_do_not_stop_nodes() {
@@ -28,4 +32,109 @@ fn a_password_for_a_node_or_a_new_lab_is_refused_before_anything_starts() {
         assert_eq!(mydatastore(&line).0, 2, "{line:?}");
         assert!(!dir.exists());
     }
+}
+
+/// The exit code and the standard error of a command.
+fn refusal(words: &[&str]) -> (Option<i32>, String) {
+    let output = program().args(words).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    (output.status.code(), said)
+}
+
+#[test]
+fn an_error_quotes_no_secret_of_the_command_line() {
+    let url = "redis://me:hunter2@127.0.0.1:1";
+    for words in [
+        &[url][..],
+        &["status", url],
+        &["database", url],
+        &["start", url],
+        &["status", "--requirepass hunter2"],
+        &["serve", "--rename-command CONFIG hunter2"],
+    ] {
+        let (code, said) = refusal(words);
+        assert_eq!(code, Some(2), "{words:?}: {said}");
+        assert!(!said.contains("hunter2"), "{words:?}: {said}");
+    }
+}
+
+#[test]
+fn a_new_node_opens_its_peer_port_without_tls_only_on_request() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path().join("data");
+    // A node that gets past the check ends at this port, before it listens on any.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let http = taken.local_addr().unwrap().to_string();
+    let path = dir.to_str().unwrap();
+    let serve = |peer: &str, more: &[&str]| {
+        let words = ["serve", "--data-dir", path, "--peer-listen", peer];
+        let ports = ["--peer-advertise", "127.0.0.1:9101", "--http-listen", &http];
+        refusal(&[&words[..], &ports, more].concat())
+    };
+    let assert_passes = |(code, said): (Option<i32>, String)| {
+        assert!(code == Some(3) && said.contains(&http), "{said}");
+    };
+    let everywhere = "0.0.0.0:9101";
+    let (code, said) = serve(everywhere, &[]);
+    assert!(code == Some(2) && said.contains("token_file"), "{said}");
+    assert!(!dir.exists());
+    assert_passes(serve(everywhere, &["--tls-nodes", "off"]));
+    assert_passes(serve(everywhere, &["--protected-mode", "off"]));
+    assert_passes(serve("10.0.0.1:9101", &[]));
+    std::fs::create_dir_all(&dir).unwrap();
+    std::fs::write(dir.join(mds_disk::datadir::IDENTITY), "").unwrap();
+    assert_passes(serve(everywhere, &[]));
+}
+
+#[test]
+fn a_person_has_to_choose_the_policy_of_a_new_limit() {
+    let lab = Lab::start_with("policy", &["--nodes", "1"]);
+    lab.wait_writable(1);
+    let at_terminal = |options: &str| {
+        let line = format!(
+            "'{}' database 3 --node 127.0.0.1:{} {options}",
+            program().get_program().display(),
+            lab.http_port(1)
+        );
+        let mut script = Command::new("script");
+        script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+        script.stdin(Stdio::null()).output().unwrap().status.code()
+    };
+    let policy = || {
+        let (_, body) = lab.http(1, "GET", "/v1/databases", b"");
+        let body: serde_json::Value = serde_json::from_str(&body).unwrap();
+        body["databases"][3]["policy"].as_str().map(str::to_owned)
+    };
+    assert_eq!((at_terminal("--bytes-max 1MB"), policy()), (Some(2), None));
+    lab.wait_until("the feature level allows a cap", || {
+        at_terminal("--bytes-max 1MB --policy noeviction") == Some(0)
+    });
+    assert_eq!(at_terminal("--bytes-max 2MB"), Some(0));
+    assert_eq!(policy().as_deref(), Some("noeviction"));
+    lab.stop();
+}
+
+#[test]
+fn the_third_node_that_joins_brings_three_copies() {
+    let lab = Lab::start_with("copies", &["--nodes", "1"]);
+    lab.wait_writable(1);
+    let at = |port: u16| format!("127.0.0.1:{port}");
+    let mut joiners = Vec::new();
+    for (node, quorums) in [(2, [1, 1, 1]), (3, [3, 2, 2])] {
+        joiners.push(Process::spawn(
+            program()
+                .args(["serve", "--name", &format!("node-{node}"), "--data-dir"])
+                .arg(lab.dir().join(format!("joiner-{node}")))
+                .args(["--resp-listen", &at(lab.resp_port(node))])
+                .args(["--http-listen", &at(lab.http_port(node))])
+                .args(["--peer-listen", &at(lab.peer_port(node))])
+                .args(["--seeds", &at(lab.peer_port(1))])
+                .stderr(Stdio::null()),
+        ));
+        lab.eventually(&[1], &["join", &format!("node-{node}"), "--wait"]);
+        let config = &lab.status(1)["config"];
+        assert_eq!(["n", "r", "w"].map(|name| &config[name]), quorums);
+    }
+    drop(joiners);
+    lab.stop();
 }

@@ -35,7 +35,7 @@ pub(super) type Word = Vec<u8>;
 
 /// The words of this process, after the program's name.
 fn typed() -> Vec<Word> {
-    let words = std::env::args_os().skip(1);
+    let words = crate::ARGUMENTS.iter().skip(1).cloned();
     words.map(OsString::into_encoded_bytes).collect()
 }
 
