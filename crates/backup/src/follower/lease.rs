@@ -34,6 +34,8 @@ pub struct Lease(Mutex<State>);
 struct State {
     report: Report,
     is_held: bool,
+    /// The [`Status::stored_ms`] in the answer to its last report.
+    noted_ms: u64,
     /// When the follower last got the lease, or stored an instant.
     progressed: Instant,
     /// When it last stored files of a base.
@@ -61,6 +63,7 @@ impl Lease {
         Lease(Mutex::new(State {
             report,
             is_held: false,
+            noted_ms: 0,
             progressed: Instant::now(),
             stored_files: None,
             has_closed_keys: false,
@@ -76,6 +79,20 @@ impl Lease {
 
     pub(super) fn is_held(&self) -> bool {
         self.state().is_held
+    }
+
+    /// The time that the backup has reached, as the cluster has noted it or is about to.
+    pub(super) fn noted_ms(&self) -> u64 {
+        let state = self.state();
+        match state.report.stored_ms {
+            0 => state.noted_ms,
+            stored_ms => state.noted_ms.min(stored_ms),
+        }
+    }
+
+    /// The time since it has got the lease, or stored an instant.
+    pub(super) fn stalled_ms(&self) -> u64 {
+        self.state().progressed.elapsed().as_millis() as u64
     }
 
     pub(super) fn note_stored_files(&self) {
@@ -98,6 +115,9 @@ impl Lease {
                 state.prompt_reports = PROMPT_REPORTS;
             }
             state.has_closed_keys = chain.has_closed_keys();
+        } else if state.report.stored_ms == state.noted_ms {
+            // The cluster keeps that time, until `backup forget` clears it.
+            state.report.stored_ms = 0;
         }
         state.is_idle = error.is_none() && chain.is_some_and(Chain::is_idle);
         std::mem::replace(&mut state.report.error, error)
@@ -185,8 +205,12 @@ impl<'a> Reporter<'a> {
         let has_asked = self.succession.objection.is_none();
         match self.send() {
             Some(response) if response.status.is_success() => {
-                if is_taking_over && let Some(backups) = backups_in(&response) {
-                    self.succession.after_report(&backups);
+                if let Some(backups) = backups_in(&response) {
+                    let own = self.succession.own(&backups);
+                    self.lease.state().noted_ms = own.map_or(0, |status| status.stored_ms);
+                    if is_taking_over {
+                        self.succession.after_report(&backups);
+                    }
                 }
                 match (has_asked, &self.succession.objection) {
                     (true, None) => self.lease.state().is_held = true,

@@ -8,7 +8,6 @@
 //! 1. The lease only saves work. Two followers of a cluster write separate chains, both valid.
 //! 2. A follower that is told to stop stores a last delta, or warns that it could not.
 
-mod clock;
 mod lease;
 mod schedule;
 mod succession;
@@ -17,7 +16,6 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
-use mds_transfer::cut::Cuts;
 use mds_transfer::{Error, Result};
 use mds_types::backup::UPKEEP_FAILS;
 
@@ -25,7 +23,6 @@ use crate::format::{
     Chain, Continuous, Create, Delta, Host, INTERVAL_MS_DEFAULT, Prune, Retention, Sizes,
 };
 
-use self::clock::SteadyClock;
 pub use self::lease::Lease;
 use self::schedule::{Moment, Schedule, Upkeep};
 use crate::snapshots::{BASE, DELTA};
@@ -78,7 +75,6 @@ enum Done {
 struct State {
     chain: Option<Chain>,
     schedule: Schedule,
-    clock: SteadyClock,
     started: Instant,
 }
 
@@ -105,7 +101,6 @@ impl Follower<'_> {
         let mut state = State {
             chain: None,
             schedule: Schedule::new(wall_ms()),
-            clock: SteadyClock::new(wall_ms(), 0),
             started: Instant::now(),
         };
         thread::scope(|scope| {
@@ -115,12 +110,11 @@ impl Follower<'_> {
                 for result in results.try_iter() {
                     self.take(&mut state, result);
                 }
-                let steady_ms = state.clock.read(wall_ms(), state.mono_ms());
                 if self.lease.is_held() {
-                    let failure = self.store_delta(&mut state.chain);
+                    let failure = self.store_delta(&mut state);
                     let failure = failure.or_else(|| state.upkeep_error());
                     self.note_state(state.chain.as_ref(), failure.as_ref());
-                    self.start_upkeep(&mut state, failure.is_some(), steady_ms, scope, &done);
+                    self.start_upkeep(&mut state, failure.is_some(), scope, &done);
                     self.start_merge(&mut state, scope, &done);
                 } else {
                     state.chain = None;
@@ -153,9 +147,13 @@ impl Follower<'_> {
     }
 
     /// Returns why it has failed.
-    fn store_delta(&self, chain: &mut Option<Chain>) -> Option<Error> {
-        let error = self.step(chain.as_mut()?, self).err()?;
-        chain.take_if(|_| ends_chain(&error));
+    fn store_delta(&self, state: &mut State) -> Option<Error> {
+        let error = self.step(state.chain.as_mut()?, self).err()?;
+        if let Error::Occupied(_) = error {
+            self.note_state(state.chain.take().as_ref(), Some(&error));
+            state.schedule.end_base(state.mono_ms(), Some(&error));
+        }
+        state.chain.take_if(|_| ends_chain(&error));
         Some(error)
     }
 
@@ -185,16 +183,20 @@ impl Follower<'_> {
 
     fn step(&self, chain: &mut Chain, host: &dyn Host) -> Result<()> {
         let cuts = Snapshots(self.api, DELTA);
-        pipelined(&cuts, self.location, |cuts, repository| {
+        chain.set_noted(self.lease.noted_ms());
+        let stored = pipelined(&cuts, self.location, |cuts, repository| {
             chain.step(cuts, repository, host)
-        })
+        });
+        if let Err(Error::Occupied(_)) = stored {
+            self.prune(Retention::AllBut(chain.base().id.clone()), host);
+        }
+        stored
     }
 
     fn start_upkeep<'s>(
         &'s self,
         state: &mut State,
         is_failing: bool,
-        steady_ms: u64,
         scope: &'s Scope<'s, '_>,
         done: &Sender<Done>,
     ) {
@@ -209,20 +211,16 @@ impl Follower<'_> {
         };
         let done = done.clone();
         let can_wait = state.chain.is_some();
-        // A location that is full cannot wait until a jump of the clock is believed.
-        let now_ms = if is_failing {
-            moment.wall_ms
-        } else {
-            steady_ms
-        };
+        let noted_ms = state.chain.is_none().then(|| self.lease.noted_ms());
         scope.spawn(move || {
             can_wait.then(lower_priority);
             let result = match upkeep {
-                Upkeep::Base { quiet_ms } => Done::Base(self.begin_chain(quiet_ms).into()),
+                Upkeep::Base { quiet_ms } => {
+                    Done::Base(self.begin_chain(quiet_ms, noted_ms).into())
+                }
                 Upkeep::Prune => {
-                    if let Err(why) = self.prune(now_ms) {
-                        self.note(&format!("old backups were not deleted: {why}"));
-                    }
+                    let stalled_ms = self.lease.stalled_ms();
+                    self.prune(Retention::Follower { stalled_ms }, self);
                     Done::Prune
                 }
             };
@@ -255,7 +253,7 @@ impl Follower<'_> {
                     Ok(next) => {
                         state.chain.iter_mut().for_each(Chain::prepare_end);
                         // The new chain has these changes too, so a failure loses nothing.
-                        self.store_delta(&mut state.chain);
+                        self.store_delta(state);
                         state.chain = Some(next);
                         state.schedule.merge.forget_error();
                     }
@@ -278,10 +276,11 @@ impl Follower<'_> {
         }
     }
 
-    fn begin_chain(&self, quiet_ms: u64) -> Result<Chain> {
+    fn begin_chain(&self, quiet_ms: u64, noted_ms: Option<u64>) -> Result<Chain> {
         let options = Create {
             continuous: Some(self.settings),
             quiet_ms,
+            noted_ms,
             seed: random(),
             ..Create::default()
         };
@@ -297,11 +296,17 @@ impl Follower<'_> {
         );
         self.surroundings.say(&text, false);
         let mut chain = Chain::new(base, Sizes::default());
+        if self.location.is_directory() {
+            chain = chain.in_directory();
+        }
         let quick = Duration::from_millis(INTERVAL_MS_DEFAULT);
         let mut before = Duration::MAX;
         for _ in 0..CATCH_UP_DELTAS_MAX {
             let began = Instant::now();
             let stored = self.step(&mut chain, self);
+            if let Err(error @ Error::Occupied(_)) = stored {
+                return Err(error);
+            }
             let took = began.elapsed();
             // Among distant nodes even an empty delta takes longer than the interval.
             if stored.is_err() || took < quick || took >= before {
@@ -312,22 +317,20 @@ impl Follower<'_> {
         Ok(chain)
     }
 
-    fn prune(&self, now_ms: u64) -> Result<()> {
+    fn prune(&self, retention: Retention, host: &dyn Host) {
         let repository = self.location.repository();
-        if repository.ids()?.is_empty() {
-            return Ok(());
+        if repository.ids().is_ok_and(|ids| ids.is_empty()) {
+            return;
         }
         let options = Prune {
-            retention: Retention::Follower {
-                periods: self.settings.periods,
-                deltas_kept_ms: self.settings.deltas_kept_ms,
-                cluster: Snapshots(self.api, BASE).source()?.cluster,
-            },
-            now_ms,
+            retention,
+            now_ms: wall_ms(),
             is_dry_run: false,
             seed: random(),
         };
-        options.run(&repository, self).map(drop)
+        if let Err(why) = options.run(&repository, host) {
+            self.note(&format!("old backups were not deleted: {why}"));
+        }
     }
 
     fn wait_until(&self, end: Instant) {

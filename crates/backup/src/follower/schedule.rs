@@ -11,7 +11,7 @@ const RETRY_MS_MAX: u64 = 30_000;
 /// Old backups are pruned after each base, and at least this often.
 const PRUNE_EVERY_MS: u64 = 60 * 60 * 1_000;
 
-/// The clock of a machine that has just booted may be wrong, so pruning waits this long.
+/// The first prune waits this long, so that a follower that keeps restarting sends few requests.
 const FIRST_PRUNE_MS: u64 = 10 * 60 * 1_000;
 
 /// While nothing can be stored they are pruned this often, because the location may be full.

@@ -64,7 +64,7 @@ impl<'a> Succession<'a> {
         }
     }
 
-    fn own<'s>(&self, backups: &'s [Status]) -> Option<&'s Status> {
+    pub(super) fn own<'s>(&self, backups: &'s [Status]) -> Option<&'s Status> {
         let name = self.location.name();
         backups.iter().find(|status| status.location == name)
     }

@@ -8,6 +8,8 @@
 //! 1. A new backup has a greater ID and a greater sequence number than all others.
 //! 2. Of two clusters that back up continuously to one location, the one that came second is
 //!    refused: at once if the first is running, and otherwise at its next base after the first.
+//! 3. A copy of a cluster has its ID, but lacks what the cluster has noted since. It is refused if
+//!    a delta shows such a note, and withdraws its chain if one appears soon after it has begun.
 
 use std::collections::BTreeSet;
 
@@ -44,9 +46,46 @@ pub struct Ancestry {
     /// When it began, by the clock of the machine that has stored it. Its instant is dated by the
     /// cluster's clock.
     pub(super) stored_ms: Option<u64>,
+    /// If its follower has taken over from `chain`: no delta there may have a later note.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) taken_over_ms: Option<u64>,
 }
 
 impl Ancestry {
+    /// See [`Create::noted_ms`](super::Create::noted_ms).
+    pub(super) fn take_over(&mut self, repository: &Repository<'_>, noted_ms: u64) -> Result<()> {
+        let known_ms = match noted_ms {
+            0 => self.chain_noted_ms(repository)?,
+            _ => noted_ms,
+        };
+        self.taken_over_ms = Some(known_ms);
+        self.check_takeover(repository)
+    }
+
+    /// Fails with [`Error::Occupied`] if the previous chain has gone on in a copy of the cluster.
+    pub(super) fn check_takeover(&self, repository: &Repository<'_>) -> Result<()> {
+        let Some(known_ms) = self.taken_over_ms else {
+            return Ok(());
+        };
+        if self.chain_noted_ms(repository)? <= known_ms {
+            return Ok(());
+        }
+        let place = repository.store.place("");
+        Err(Error::Occupied(format!(
+            "another copy of this cluster's data directories has continued the backup in {place}: \
+             give each copy its own location. If the other is gone for good and this one is to \
+             replace it, run `mydatastore backup forget {place}`"
+        )))
+    }
+
+    fn chain_noted_ms(&self, repository: &Repository<'_>) -> Result<u64> {
+        let Some(base) = &self.chain else {
+            return Ok(0);
+        };
+        let newest = Graph::list(repository, base)?.newest()?;
+        Ok(newest.map_or(0, |delta| delta.noted_ms))
+    }
+
     /// Counts a step of the clock, if this new base of a chain shows one.
     pub(super) fn begin_chain(&mut self, instant_ms: u64) {
         if self.chain_ms > instant_ms.saturating_add(CLOCK_BACK_MS_MAX) {
@@ -160,6 +199,7 @@ fn after(repository: &Repository<'_>, predecessor: Manifest) -> Result<Ancestry>
         chain_ms: last_delta_ms.unwrap_or(base_ms),
         clock_steps: predecessor.ancestry.clock_steps,
         stored_ms: None,
+        taken_over_ms: None,
     })
 }
 

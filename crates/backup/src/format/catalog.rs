@@ -97,7 +97,7 @@ pub struct Entry {
     /// That of the newest delta whose head can be read, or else of the base.
     pub(super) last: Outline,
     /// The instant of the base, and those of its deltas, in ascending order.
-    instants: Vec<u64>,
+    pub(super) instants: Vec<u64>,
     /// The times in which the cluster has changed and no delta has recorded it, in ascending order.
     pub(super) holes: Vec<Hole>,
     pub(super) events: Vec<Event>,

@@ -32,14 +32,22 @@ const MERGED_DELTAS: usize = 16;
 const BASE_EVERY_MS: u64 = 60 * 60 * 1_000;
 const IDLE_BASE_EVERY_MS: u64 = 24 * BASE_EVERY_MS;
 
-/// So often the follower checks that its manifest exists, with changes and without.
-const BASE_CHECK_EVERY_MS: u64 = 60 * 1_000;
-const IDLE_BASE_CHECK_EVERY_MS: u64 = 10 * 60 * 1_000;
+/// So often the follower looks for a sample of its files. Requests to a bucket cost money, so an
+/// idle follower sends fewer.
+const SAMPLE_EVERY_MS: u64 = 10_000;
+const IDLE_SAMPLE_EVERY_MS: u64 = 10 * 60 * 1_000;
 
 /// So often it also lists the location, and looks for all other files of its newest instant. It
 /// does both when a restore closes keys, because that deletes them on its word.
 const FILES_CHECK_EVERY_MS: u64 = 10 * 60 * 1_000;
 const IDLE_FILES_CHECK_EVERY_MS: u64 = 60 * 60 * 1_000;
+
+/// In a directory it does so sooner: after this time for each file.
+const DIRECTORY_CHECK_MS_PER_FILE: u64 = 10;
+
+/// After a takeover it checks at growing intervals that the previous chain has ended. The last
+/// check is after this time, by which an idle follower would have stored a delta.
+const TAKEOVER_MS: u64 = 2 * HEARTBEAT_MS;
 
 /// Without changes, the follower stores an empty delta after this time, to show that it is running.
 pub(super) const FIRST_HEARTBEAT_MS: u64 = 10_000;
@@ -70,8 +78,14 @@ pub struct Chain {
     attempted_ms: u64,
     /// The instant of the last snapshot that was stored, or had no changes.
     confirmed_ms: u64,
-    base_checked_ms: u64,
+    sampled_ms: u64,
     files_checked_ms: u64,
+    /// The files that the last check has listed. `None` in a bucket.
+    directory_files: Option<u64>,
+    /// The age of the chain at the last check of its takeover.
+    takeover_checked_ms: u64,
+    /// See [`Delta::noted_ms`].
+    noted_ms: u64,
     /// The time after the newest delta at which an empty one is stored.
     heartbeat_ms: u64,
     is_stopping: bool,
@@ -100,12 +114,32 @@ impl Chain {
             stored_ms: base.taken_at_ms(),
             attempted_ms: base.instant_ms(),
             confirmed_ms: base.instant_ms(),
-            base_checked_ms: base.instant_ms(),
+            sampled_ms: base.instant_ms(),
             files_checked_ms: base.instant_ms(),
+            directory_files: None,
+            takeover_checked_ms: 0,
+            noted_ms: 0,
             heartbeat_ms: 0,
             is_stopping: false,
             sizes,
             base,
+        }
+    }
+
+    /// The same chain in a directory, where it can look for its files more often.
+    #[must_use]
+    pub fn in_directory(self) -> Chain {
+        Chain {
+            directory_files: Some(0),
+            ..self
+        }
+    }
+
+    /// Takes the time that the backup has reached, as the cluster has noted it.
+    pub fn set_noted(&mut self, noted_ms: u64) {
+        // A later time is from before the clock was set back, and the next report lowers it.
+        if noted_ms <= self.stored_ms {
+            self.noted_ms = noted_ms;
         }
     }
 
@@ -133,8 +167,9 @@ impl Chain {
     /// Takes a snapshot, and stores what has changed.
     ///
     /// # Errors
-    /// [`Error::Input`] if the chain cannot go on, and a new base is needed. After any other error,
-    /// the next delta has these changes too.
+    /// [`Error::Input`] if the chain cannot go on, and a new base is needed. [`Error::Occupied`]
+    /// if the chain has to be deleted, because a copy of the cluster was there first. After any
+    /// other error, the next delta has these changes too.
     pub fn step(
         &mut self,
         cuts: &dyn Cuts,
@@ -155,22 +190,9 @@ impl Chain {
         outline.closed_prefixes.clone_from(&cut.loading_prefixes);
         let mut watch = self.watch.clone();
         watch.see(&outline);
-        let (base_every_ms, files_every_ms) = if !outline.gaps.is_empty() && !self.has_closed_keys()
-        {
-            (0, 0)
-        } else if writer.is_empty() {
-            (IDLE_BASE_CHECK_EVERY_MS, IDLE_FILES_CHECK_EVERY_MS)
-        } else {
-            (BASE_CHECK_EVERY_MS, FILES_CHECK_EVERY_MS)
-        };
-        if self.attempted_ms - self.base_checked_ms >= base_every_ms {
-            repository.read(&manifest_name(&self.base.id), 0..1)?;
-            self.base_checked_ms = self.attempted_ms;
-        }
-        if self.attempted_ms - self.files_checked_ms >= files_every_ms {
-            self.check_files(repository)?;
-            self.files_checked_ms = self.attempted_ms;
-        }
+        self.check_takeover(repository)?;
+        let is_closing = !outline.gaps.is_empty() && !self.has_closed_keys();
+        self.check_location(repository, is_closing, writer.is_empty())?;
         let newest = self.path.last();
         let has_same_head = newest.is_some_and(|newest| {
             newest.users == source.users
@@ -180,6 +202,8 @@ impl Chain {
                 && newest.outline.gaps == outline.gaps
                 && newest.outline.closed_prefixes == outline.closed_prefixes
                 && newest.outline.flushes == outline.flushes
+                // The first note of this chain tells the cluster from all earlier copies.
+                && newest.noted_ms >= self.noted_ms.min(self.base.taken_at_ms())
         });
         let has_changed = !has_same_head || !writer.is_empty();
         // Without changes too: if the clock has jumped, these seconds may be still to come.
@@ -208,6 +232,7 @@ impl Chain {
                 has_changes: !writer.is_empty() || newest.is_some_and(|newest| newest.has_changes),
                 next_within_ms: Some(heartbeat_ms + self.base.interval_ms),
                 is_last: self.is_stopping,
+                noted_ms: self.noted_ms,
                 ..Delta::default()
             };
             self.path.push(writer.finish(delta)?);
@@ -249,10 +274,72 @@ impl Chain {
             .map_or(self.base.instant_ms(), |it| it.outline.at_ms)
     }
 
+    fn check_takeover(&mut self, repository: &Repository<'_>) -> Result<()> {
+        let age_ms = self.attempted_ms - self.base.instant_ms();
+        let checked_ms = self.takeover_checked_ms;
+        if checked_ms < TAKEOVER_MS && (age_ms >= 2 * checked_ms || self.is_stopping) {
+            let ancestry = &self.base.ancestry;
+            let outcome = ancestry.check_takeover(repository);
+            if let Err(Error::Occupied(_)) = outcome {
+                self.stored_ms = ancestry.taken_over_ms.unwrap_or(0);
+            }
+            outcome?;
+            self.takeover_checked_ms = age_ms;
+        }
+        Ok(())
+    }
+
+    /// Looks for its files, as far as that is due.
+    fn check_location(
+        &mut self,
+        repository: &Repository<'_>,
+        is_closing: bool,
+        is_unchanged: bool,
+    ) -> Result<()> {
+        let (sample_every_ms, files_every_ms) = match self.directory_files {
+            Some(count) => {
+                let every_ms = count * DIRECTORY_CHECK_MS_PER_FILE;
+                (
+                    SAMPLE_EVERY_MS,
+                    every_ms.clamp(SAMPLE_EVERY_MS, FILES_CHECK_EVERY_MS),
+                )
+            }
+            None if is_unchanged => (IDLE_SAMPLE_EVERY_MS, IDLE_FILES_CHECK_EVERY_MS),
+            None => (SAMPLE_EVERY_MS, FILES_CHECK_EVERY_MS),
+        };
+        if is_closing || self.attempted_ms - self.files_checked_ms >= files_every_ms {
+            let count = self.check_files(repository)?;
+            self.directory_files = self.directory_files.and(Some(count));
+            self.files_checked_ms = self.attempted_ms;
+            self.sampled_ms = self.attempted_ms;
+        } else if self.attempted_ms - self.sampled_ms >= sample_every_ms {
+            self.check_sample(repository)?;
+            self.sampled_ms = self.attempted_ms;
+        }
+        Ok(())
+    }
+
+    /// Fails if the oldest file of a kind is missing. That one goes when a folder is deleted, and
+    /// is the first to go when files are deleted by their age.
+    fn check_sample(&self, repository: &Repository<'_>) -> Result<()> {
+        let id = &self.base.id;
+        let data = self.base.files().map(|file| &file.name).min().cloned();
+        let delta = self.path.first().map(|delta| name_of(id, delta.edge()));
+        for name in [Some(manifest_name(id)), data, delta].iter().flatten() {
+            match repository.read(name, 0..1) {
+                Ok(_) | Err(Error::Archived(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a file of the newest instant is missing. Of them it reads only the manifest.
-    fn check_files(&self, repository: &Repository<'_>) -> Result<()> {
+    /// Returns the number of files that it has listed.
+    fn check_files(&self, repository: &Repository<'_>) -> Result<u64> {
         repository.manifest(&self.base.id)?;
         let stored = repository.store.list(DATA)?;
+        let data_count = stored.len();
         let mut partitions = self.base.partitions.iter();
         if let Some(why) =
             partitions.find_map(|partition| lost_file(repository, &stored, partition))
@@ -268,7 +355,7 @@ impl Chain {
                 return bad_input(format!("{} is missing", repository.store.place(&lost)));
             }
         }
-        Ok(())
+        Ok((data_count + stored.len()) as u64)
     }
 
     fn read<'a>(

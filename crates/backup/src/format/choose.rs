@@ -339,7 +339,17 @@ impl<'a> Chooser<'a> {
         let entries = || self.lineage.entries.iter().map(|(_, entry)| entry);
         let has_successor =
             entries().any(|entry| entry.is_continuous() && entry.id() > last.entry.id());
-        let follows_deltas = entries().any(|entry| entry.has_deltas() && entry.last_ms() <= at_ms);
+        // The deltas before a loss outlast later ones.
+        let events = self.lineage.events(None);
+        let may_be_spared = |id: &str| {
+            let mut losses = events
+                .iter()
+                .filter(|seen| seen.event.lost_keys().is_some());
+            losses.any(|seen| seen.backup == id)
+        };
+        let follows_deltas = entries().any(|entry| {
+            entry.has_deltas() && entry.last_ms() <= at_ms && !may_be_spared(entry.id())
+        });
         !last.entry.has_deltas() && has_successor && !follows_deltas
     }
 

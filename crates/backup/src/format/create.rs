@@ -57,6 +57,9 @@ pub struct Create {
     pub continuous: Option<Continuous>,
     /// Another cluster counts as running while its last delta is younger than this.
     pub quiet_ms: u64,
+    /// Set if a follower takes over: the time that the backup has reached, as the cluster has noted
+    /// it. Zero if the cluster knows of no backup here.
+    pub noted_ms: Option<u64>,
     /// The sizes of blocks, files and cuts.
     pub sizes: Sizes,
     /// A random number.
@@ -103,6 +106,9 @@ impl Create {
         let mut lock = Lock::take(repository.store, host, self.seed)?;
         if repository.ids()? != survey.ids {
             survey = look()?;
+        }
+        if let Some(noted_ms) = self.noted_ms {
+            survey.ancestry.take_over(repository, noted_ms)?;
         }
         let (mut base, is_resumed) =
             self.base(repository, host, &survey.ids, survey.newest, &source)?;

@@ -59,6 +59,10 @@ pub struct Delta {
     /// Its follower has stopped after it.
     #[serde(default)]
     pub(super) is_last: bool,
+    /// The cluster had noted that its backup reaches this time. A cluster that knows less is a copy
+    /// of an earlier state.
+    #[serde(default)]
+    pub(super) noted_ms: u64,
     /// How often its records were merged.
     pub(super) merges: u8,
     pub(super) files: Vec<DataFile>,

@@ -305,6 +305,16 @@ impl Event {
         self.flush?.command()
     }
 
+    /// The keys that a flush has deleted, or a deletion of most keys.
+    pub(super) fn lost_keys(&self) -> Option<u64> {
+        let [before, after] = self.keys;
+        match self.kind {
+            EventKind::Flush => Some(before),
+            EventKind::MassDeletion => before.checked_sub(after).filter(|lost| *lost > after),
+            EventKind::Gap => None,
+        }
+    }
+
     fn is_like(&self, other: &Event) -> bool {
         (self.kind, self.database) == (other.kind, other.database)
     }

@@ -28,7 +28,7 @@ const DELETED_AT_A_TIME: usize = 128;
 pub struct Prune {
     /// Which backups stay.
     pub retention: Retention,
-    /// The time against which ages are measured.
+    /// Backups with a later time stay, and do not count.
     pub now_ms: u64,
     /// Only says what would be deleted.
     pub is_dry_run: bool,
@@ -45,6 +45,8 @@ pub struct Pruned {
     pub kept: Vec<String>,
     /// How many of those are bases of a continuous backup.
     pub kept_bases: usize,
+    /// The IDs of those that no rule keeps, but that are the last before a flush or mass deletion.
+    pub spared: Vec<String>,
     /// The length of the deleted data files and deltas.
     pub freed_bytes: u64,
     /// The IDs of the backups that stay because their manifests are damaged.
@@ -167,6 +169,7 @@ impl Run<'_> {
             kept.insert(backup.id.clone());
         }
         self.pruned.kept = Vec::from_iter(kept);
+        self.pruned.spared = Vec::from_iter(verdict.spared.iter().cloned());
         Ok(())
     }
 

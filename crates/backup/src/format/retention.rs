@@ -7,16 +7,23 @@
 //! 2. The newest complete backup of each cluster and kind stays, and a base with its deltas.
 //! 3. Backups are counted in the order in which they were taken. One with a time in the future
 //!    stays, and pushes out no other.
+//! 4. The last backup before a loss stays, until a later loss of that keyspace is about as large.
+//! 5. No jump of a clock ages a backup, and no follower's settings shorten those of another.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::tz::Offset;
 use mds_types::planted;
 
 use super::catalog::{AHEAD_MS_MAX, Catalog, Entry};
+use super::events::EventKind;
+use super::lineage::Lineage;
 use super::time::timestamp;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
+
+/// A loss takes the place of an earlier one if it has at least this part of its keys.
+const REPLACING_PART: u64 = 2;
 
 /// A backup stays if any of these rules keeps it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -40,15 +47,11 @@ pub enum Retention {
         /// The ID of the cluster.
         cluster: String,
     },
-    /// A follower: the rules apply to the continuous backup of its cluster. Those of earlier
-    /// clusters are pruned by the rules that they have recorded.
+    /// A follower: continuous backups are pruned by the rules that they have recorded.
     Follower {
-        /// See [`Keep::periods`].
-        periods: [u32; 4],
-        /// How long deltas are kept.
-        deltas_kept_ms: u64,
-        /// The ID of the cluster.
-        cluster: String,
+        /// For how long it has stored nothing, by its monotonic clock. That time ages the backups
+        /// too, so that a full location gets room.
+        stalled_ms: u64,
     },
     /// `backup prune`: the rules apply to the scheduled backups of each cluster. Continuous backups
     /// are pruned by the rules that they have recorded.
@@ -66,55 +69,68 @@ pub(super) struct Verdict {
     pub(super) backups: BTreeSet<String>,
     /// Bases that stay without their deltas.
     pub(super) chains: BTreeSet<String>,
+    /// Backups that would go, or lose their deltas, if they were not the last before a loss.
+    pub(super) spared: BTreeSet<String>,
 }
 
 /// The rules for the backups of one cluster and kind.
-struct Policy {
-    /// `None` keeps all.
-    keep: Option<Keep>,
-    /// In place of the time that each base has recorded.
-    deltas_kept_ms: Option<u64>,
+#[derive(Clone, Copy)]
+enum Policy {
+    Given(Keep),
+    Recorded,
 }
 
-/// The times from which ages count.
-#[derive(Clone, Copy)]
-struct AgesFrom {
-    backups_ms: u64,
-    deltas_ms: u64,
+/// The ages of a location's instants. They count from the newest, and leave out the longest time
+/// without an instant, because that may be a jump of the clock.
+struct Ages {
+    /// Later instants are in the future.
+    horizon_ms: u64,
+    /// Each instant with its age, the newest first.
+    instants: Vec<(u64, u64)>,
+}
+
+impl Ages {
+    fn of(catalog: &Catalog, now_ms: u64, stalled_ms: u64) -> Ages {
+        let horizon_ms = now_ms.saturating_add(AHEAD_MS_MAX);
+        let all = catalog.entries.iter().flat_map(|entry| &entry.instants);
+        let past = BTreeSet::from_iter(all.copied().filter(|at_ms| *at_ms <= horizon_ms));
+        let since_newest_ms = now_ms.saturating_sub(past.last().copied().unwrap_or(0));
+        let newest_age_ms = since_newest_ms.min(stalled_ms);
+        let mut instants = Vec::new();
+        let mut longest_ms = 0;
+        for at_ms in past.into_iter().rev() {
+            let (later_ms, age_ms) = instants.last().copied().unwrap_or((at_ms, newest_age_ms));
+            let step_ms = later_ms - at_ms;
+            instants.push((at_ms, age_ms.saturating_add(step_ms.min(longest_ms))));
+            longest_ms = longest_ms.max(step_ms);
+        }
+        Ages {
+            horizon_ms,
+            instants,
+        }
+    }
+
+    /// Zero for an instant in the future.
+    fn at(&self, at_ms: u64) -> u64 {
+        let count = self.instants.partition_point(|(ms, _)| *ms >= at_ms);
+        let found = self.instants[..count].last();
+        found.map_or(0, |(_, age_ms)| *age_ms)
+    }
 }
 
 impl Retention {
     /// `None` if the backups of this kind, whose newest is given, are left alone.
     fn policy_for(&self, newest: &Entry) -> Option<Policy> {
-        let by_periods = |periods| Keep {
-            periods,
-            ..Keep::default()
-        };
-        let by = |keep: &Keep| Policy {
-            keep: Some(*keep),
-            deltas_kept_ms: None,
-        };
         let is_continuous = newest.is_continuous() && !planted!(ScheduleDeletesBases);
         match self {
             Retention::Schedule { keep, cluster } => {
-                (!is_continuous && cluster == newest.cluster()).then(|| by(keep))
+                (!is_continuous && cluster == newest.cluster()).then_some(Policy::Given(*keep))
             }
-            Retention::Follower {
-                periods,
-                deltas_kept_ms,
-                cluster,
-            } if newest.is_continuous() && cluster == newest.cluster() => Some(Policy {
-                keep: Some(by_periods(*periods)),
-                deltas_kept_ms: Some(*deltas_kept_ms),
-            }),
-            Retention::Scheduled(keep) if !is_continuous => Some(by(keep)),
+            Retention::Scheduled(keep) if !is_continuous => Some(Policy::Given(*keep)),
             Retention::Follower { .. } | Retention::Scheduled(_) => {
-                newest.is_continuous().then(|| Policy {
-                    keep: newest.bases_kept.map(by_periods),
-                    deltas_kept_ms: None,
-                })
+                newest.is_continuous().then_some(Policy::Recorded)
             }
-            Retention::Continuous(keep) => is_continuous.then(|| by(keep)),
+            Retention::Continuous(keep) => is_continuous.then_some(Policy::Given(*keep)),
             Retention::AllBut(_) => None,
         }
     }
@@ -128,27 +144,24 @@ impl Retention {
         if let Retention::AllBut(wanted) = self {
             verdict.backups.insert(catalog.find(wanted)?.to_owned());
         }
-        // A command's machine may have a wrong clock. So ages count from the newest backup, except
-        // for the rule that a user gives to `prune`, which has to work while backups are paused.
-        let horizon_ms = now_ms.saturating_add(AHEAD_MS_MAX);
-        let times = catalog.entries.iter().map(Entry::last_ms);
-        let newest_ms = times.filter(|at_ms| *at_ms <= horizon_ms).max();
-        let newest_ms = now_ms.min(newest_ms.unwrap_or(0));
-        let (backups_ms, deltas_ms) = match self {
-            Retention::Follower { .. } => (now_ms, now_ms),
-            Retention::Schedule { .. } => (newest_ms, newest_ms),
-            _ => (now_ms, newest_ms),
+        let stalled_ms = match self {
+            Retention::Follower { stalled_ms } => *stalled_ms,
+            _ => 0,
         };
-        let ages_from = AgesFrom {
-            backups_ms,
-            deltas_ms,
-        };
+        let ages = Ages::of(catalog, now_ms, stalled_ms);
         for lineage in catalog.lineages() {
             let newest_first = lineage.entries.iter().rev().map(|(_, entry)| *entry);
             let kinds: (Vec<_>, Vec<_>) = newest_first.partition(|entry| entry.is_continuous());
             for entries in [kinds.0, kinds.1] {
                 if let Some(policy) = entries.first().and_then(|newest| self.policy_for(newest)) {
-                    policy.apply(&entries, now_ms, ages_from, &mut verdict);
+                    policy.apply(&entries, &ages, &mut verdict);
+                }
+            }
+            if !matches!(self, Retention::AllBut(_)) {
+                for id in last_before_losses(&lineage) {
+                    if verdict.backups.remove(&id) || verdict.chains.remove(&id) {
+                        verdict.spared.insert(id);
+                    }
                 }
             }
         }
@@ -156,35 +169,67 @@ impl Retention {
     }
 }
 
+/// The backups that may have the last copy of lost keys. Each that is spared for a keyspace has
+/// over twice the keys of the next, so a cache that is flushed every day spares only a few.
+fn last_before_losses(lineage: &Lineage<'_>) -> Vec<String> {
+    let mut ids = Vec::new();
+    let mut later_losses = BTreeMap::new();
+    for seen in lineage.events(None).into_iter().rev() {
+        let event = &seen.event;
+        let later = later_losses.get(&event.database);
+        let is_unmatched =
+            |lost: &u64| later.is_none_or(|later| *later < lost.div_ceil(REPLACING_PART));
+        let Some(lost) = event.lost_keys().filter(is_unmatched) else {
+            continue;
+        };
+        later_losses.insert(event.database, lost);
+        // The Cluster port forgets a flush, so only the backup that has seen it still shows it.
+        if event.database.is_none() && event.kind == EventKind::Flush {
+            let mut entries = lineage.entries.iter().map(|(_, entry)| entry);
+            let witness = entries.find(|entry| entry.base.at_ms == event.at_ms);
+            ids.extend(witness.map(|entry| entry.id().to_owned()));
+        }
+        ids.push(seen.backup);
+    }
+    ids
+}
+
 impl Policy {
-    fn apply(
-        &self,
-        newest_first: &[&Entry],
-        now_ms: u64,
-        ages_from: AgesFrom,
-        verdict: &mut Verdict,
-    ) {
+    /// `None` keeps the backup, because no rules are recorded.
+    fn rules_for(self, entry: &Entry, newest: &Entry) -> Option<Keep> {
+        if let Policy::Given(keep) = self {
+            return Some(keep);
+        }
+        let newest = newest.bases_kept?;
+        let own = entry.bases_kept.unwrap_or_default();
+        Some(Keep {
+            periods: std::array::from_fn(|period| own[period].max(newest[period])),
+            ..Keep::default()
+        })
+    }
+
+    fn apply(self, newest_first: &[&Entry], ages: &Ages, verdict: &mut Verdict) {
+        let newest = newest_first[0];
         let mut kept = Kept::default();
         for entry in newest_first {
-            if entry.base.at_ms > now_ms.saturating_add(AHEAD_MS_MAX) {
+            if entry.base.at_ms > ages.horizon_ms {
                 continue;
             }
-            let deltas_kept_ms = self.deltas_kept_ms.unwrap_or(entry.deltas_kept_ms);
-            let keeps_deltas = kept.is_empty()
-                || ages_from.deltas_ms.saturating_sub(entry.last_ms()) < deltas_kept_ms;
+            let deltas_kept_ms = entry.deltas_kept_ms.max(newest.deltas_kept_ms);
+            let keeps_deltas = kept.is_empty() || ages.at(entry.last_ms()) < deltas_kept_ms;
             let is_complete = entry.base.gaps.is_empty();
-            let rules = self.keep.unwrap_or_default();
-            // The cluster's clock may have been behind.
-            let age_ms = entry
-                .ancestry
-                .stored_ms
-                .and_then(|ms| now_ms.checked_sub(ms));
-            let is_kept = kept.keeps(&rules, entry.base.at_ms, is_complete, ages_from.backups_ms)
-                || age_ms.is_some_and(|age_ms| age_ms < rules.within_ms);
+            let rules = self.rules_for(entry, newest);
+            let at_ms = entry.base.at_ms;
+            let is_kept = kept.keeps(
+                &rules.unwrap_or_default(),
+                at_ms,
+                is_complete,
+                ages.at(at_ms),
+            );
             if keeps_deltas {
                 continue;
             }
-            if !is_kept && self.keep.is_some() {
+            if !is_kept && rules.is_some() {
                 verdict.backups.insert(entry.id().to_owned());
             } else if entry.has_deltas() {
                 verdict.chains.insert(entry.id().to_owned());
@@ -219,9 +264,8 @@ impl Kept {
     }
 
     /// Whether the next older backup stays.
-    fn keeps(&mut self, rules: &Keep, at_ms: u64, is_complete: bool, now_ms: u64) -> bool {
-        let mut stays =
-            self.complete < rules.count.max(1) || now_ms.saturating_sub(at_ms) < rules.within_ms;
+    fn keeps(&mut self, rules: &Keep, at_ms: u64, is_complete: bool, age_ms: u64) -> bool {
+        let mut stays = self.complete < rules.count.max(1) || age_ms < rules.within_ms;
         self.complete += u32::from(is_complete);
         let wanted = periods_of(at_ms).into_iter().zip(rules.periods);
         for ((last, count), (period, wanted)) in self.periods.iter_mut().zip(wanted) {
@@ -251,7 +295,7 @@ mod tests {
             Kept::default(),
         );
         let all = (0..5_000).map(|it| now_ms - it * HOUR_MS / 2);
-        let stay = all.filter(|ms| kept.keeps(&rules, *ms, !utc(*ms).contains("26T23:35"), now_ms));
+        let stay = all.filter(|ms| kept.keeps(&rules, *ms, !utc(*ms).contains("26T23:35"), 0));
         assert_eq!(
             Vec::from_iter(stay.map(|it| utc(it)[5..16].to_owned())).join(" "),
             "12-28T13:05 12-28T12:35 12-27T23:35 12-26T23:05 12-20T23:35 11-30T23:35"

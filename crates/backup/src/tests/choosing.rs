@@ -349,7 +349,7 @@ fn a_command_with_a_clock_that_is_ahead_expires_no_deltas() {
 }
 
 #[test]
-fn only_prune_counts_the_ages_of_backups_from_its_own_clock() {
+fn a_clock_that_is_ahead_ages_no_backup() {
     let (cluster, store) = Default::default();
     let scene = Scene::of(&cluster, &store);
     for count in [1, 2, 3] {
@@ -364,7 +364,89 @@ fn only_prune_counts_the_ages_of_backups_from_its_own_clock() {
     scene.prune_as_schedule(keep);
     assert_eq!(scene.catalog().entries.len(), 3);
     store.prune(&Retention::Scheduled(keep)).unwrap();
-    assert_eq!(scene.catalog().entries.len(), 1);
+    assert_eq!(scene.catalog().entries.len(), 3);
+    // The cluster's clock is ahead too. Only the time after the jump counts.
+    for expected in [4, 5, 3] {
+        scene.back_up();
+        scene.prune_as_schedule(keep);
+        assert_eq!(scene.catalog().entries.len(), expected);
+        store.pause(40 * MINUTE_MS);
+    }
+}
+
+#[test]
+fn no_rule_deletes_the_last_backup_before_a_flush_or_a_mass_deletion() {
+    let daily = Keep {
+        periods: [0, 1, 0, 0],
+        ..Keep::default()
+    };
+    for is_flush in [true, false] {
+        let (cluster, store) = Default::default();
+        let scene = Scene::of(&cluster, &store);
+        scene.fill(0, 200);
+        scene.back_up();
+        let last = scene.back_up();
+        if is_flush {
+            scene.flushall();
+        }
+        for number in 0..200 {
+            cluster.ask(Some(0), &format!("DEL {number}"));
+        }
+        // Small flushes do not take its place, and only the last of them spares a backup.
+        for _ in 0..5 {
+            store.pause(24 * 60 * MINUTE_MS);
+            scene.fill(0, 3);
+            scene.back_up();
+            scene.prune_as_schedule(daily);
+            scene.flush(0);
+        }
+        let pruned = store.prune(&Retention::Scheduled(Keep::default())).unwrap();
+        assert_eq!(pruned.kept.len(), 3);
+        assert_eq!(pruned.spared[0], last);
+        let pruned = store.prune(&Retention::AllBut(last.clone())).unwrap();
+        assert_eq!(pruned.deleted, [last]);
+    }
+}
+
+#[test]
+fn the_backup_before_a_flush_of_the_cluster_port_outlasts_its_marker() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    cluster.ask(None, "SET a v");
+    let last = scene.back_up();
+    store.pause(MINUTE_MS);
+    scene.stamp_flush(DATABASE_COUNT);
+    for _ in 0..3 {
+        scene.back_up();
+        scene.prune_as_schedule(Keep::default());
+        scene.tracker.flushes.take();
+    }
+    assert_eq!(scene.catalog().entries[0].description.id, last);
+}
+
+#[test]
+fn the_deltas_before_a_flush_do_not_expire() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    let mut chain = scene.tracker.chain(None);
+    scene.fill(0, 20);
+    let before_ms = scene.tracker.step(&mut chain, None).unwrap();
+    scene.flushall();
+    scene.tracker.step(&mut chain, None).unwrap();
+    let mut later = scene.tracker.chain(None);
+    scene.tracker.idle(&mut later);
+    scene.tracker.idle(&mut scene.tracker.chain(None));
+    let keep = Keep {
+        count: 3,
+        ..Keep::default()
+    };
+    store.prune(&Retention::Continuous(keep)).unwrap();
+    let later = later.base();
+    let without_deltas = Which::At(later.instant_ms() + MINUTE_MS);
+    assert_eq!(scene.choose(without_deltas, &[]), Ok(later.id.clone()));
+    store.prune(&Retention::Follower { stalled_ms: 0 }).unwrap();
+    let before = format!("{}@{before_ms}", chain.base().id);
+    assert_eq!(scene.choose(Which::BeforeFlush, &[]), Ok(before));
 }
 
 #[test]

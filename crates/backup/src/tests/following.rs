@@ -52,6 +52,35 @@ impl<'a> Tracker<'a> {
         }
     }
 
+    /// A chain of a follower whose cluster has noted this time.
+    fn take_over(&self, noted_ms: u64) -> Result<Chain> {
+        let options = Create {
+            continuous: Some(FOLLOWER),
+            noted_ms: Some(noted_ms),
+            ..options()
+        };
+        Ok(Chain::new(
+            self.store.create(self, options)?.manifest,
+            SIZES,
+        ))
+    }
+
+    /// Takes a step after the cluster has noted the last one. Returns what it has noted.
+    fn noted_step(&self, chain: &mut Chain) -> u64 {
+        let noted_ms = chain.stored_ms();
+        chain.set_noted(noted_ms);
+        self.step(chain, None).unwrap();
+        noted_ms
+    }
+
+    /// A follower runs for two hours without changes.
+    pub(super) fn idle(&self, chain: &mut Chain) {
+        for _ in 0..12 {
+            self.store.pause(HOUR_MS / 6);
+            self.step(chain, None).unwrap();
+        }
+    }
+
     pub(super) fn chain(&self, key: Option<SecretKey>) -> Chain {
         let options = Create {
             continuous: Some(FOLLOWER),
@@ -454,19 +483,21 @@ fn pruning_keeps_recent_deltas_with_their_base_and_those_of_the_newest_for_ever(
     let (cluster, store) = (strings(3), Memory::default());
     let tracker = Tracker::of(&cluster, &store);
     let nightly = store.create(&tracker, options()).unwrap().manifest.id;
-    let instants = [2 * HOUR_MS, 0, 0].map(|pause_ms| {
+    let instants = [false, true, false].map(|is_long| {
         let mut chain = tracker.chain(None);
         cluster.ask(Some(1), "INCR n");
         let at_ms = tracker.step(&mut chain, None).unwrap();
-        store.pause(pause_ms);
+        if is_long {
+            tracker.idle(&mut chain);
+        }
         (at_ms, content(&cluster))
     });
-    for expected in [[false, true, true], [false, false, true]] {
-        let pruned = store.prune(&Retention::Follower {
-            periods: FOLLOWER.periods,
-            deltas_kept_ms: FOLLOWER.deltas_kept_ms,
-            cluster: "old".to_owned(),
-        });
+    for (stalled_ms, expected) in [
+        (0, [false, true, true]),
+        (99 * HOUR_MS, [false, false, true]),
+    ] {
+        store.pause(stalled_ms);
+        let pruned = store.prune(&Retention::Follower { stalled_ms });
         assert_eq!(pruned.unwrap().kept[0], nightly);
         assert_eq!(
             instants
@@ -474,9 +505,125 @@ fn pruning_keeps_recent_deltas_with_their_base_and_those_of_the_newest_for_ever(
                 .map(|(at_ms, keys)| store.at(*at_ms, None).as_ref() == Ok(keys)),
             expected
         );
-        store.pause(99 * HOUR_MS);
     }
     assert_eq!(store.list("deltas").unwrap().len(), 1);
+}
+
+#[test]
+fn a_clock_that_jumps_ahead_expires_no_deltas() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    for pause_ms in [0, 1_000 * HOUR_MS, 0, 0] {
+        let mut chain = tracker.chain(None);
+        store.pause(pause_ms);
+        tracker.step(&mut chain, None).unwrap();
+    }
+    let pruned = store.prune(&Retention::Follower { stalled_ms: 0 });
+    assert_eq!(pruned.unwrap().freed_bytes, 0);
+}
+
+#[test]
+fn a_follower_that_keeps_less_does_not_delete_the_history_of_another() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let generous = Create {
+        continuous: Some(Continuous {
+            deltas_kept_ms: 3 * HOUR_MS,
+            periods: [0, 7, 0, 0],
+            ..FOLLOWER
+        }),
+        ..options()
+    };
+    for pause_ms in [24 * HOUR_MS, 24 * HOUR_MS, 0] {
+        let base = store.create(&tracker, generous).unwrap().manifest;
+        tracker.step(&mut Chain::new(base, SIZES), None).unwrap();
+        store.pause(pause_ms);
+    }
+    let ids = store.repository(None).ids().unwrap();
+    tracker.idle(&mut tracker.chain(None));
+    let pruned = store.prune(&Retention::Follower { stalled_ms: 0 }).unwrap();
+    assert_eq!(pruned.kept[..3], ids);
+    let has_deltas = |id: &String| store.bytes(&format!("deltas/{id}")) > 0;
+    assert_eq!(
+        Vec::from_iter(ids.iter().map(has_deltas)),
+        [false, true, true]
+    );
+}
+
+#[test]
+fn a_follower_soon_notices_that_files_were_deleted() {
+    for folder in ["backups", "data", "deltas"] {
+        // In a bucket, a sample finds the oldest file. In a directory, any file is found.
+        for (is_directory, is_idle, seconds) in
+            [(true, true, 10), (false, false, 10), (false, true, 600)]
+        {
+            let cluster = strings(20);
+            let store = Memory::default();
+            let tracker = Tracker::of(&cluster, &store);
+            let mut chain = tracker.chain(None);
+            tracker.step(&mut chain, None).unwrap();
+            let mut files = store.list(folder).unwrap();
+            let mut lost = files.pop_first().unwrap().0;
+            if is_directory {
+                chain = chain.in_directory();
+                lost = files.pop_last().map_or(lost, |(name, _)| name);
+            }
+            store.delete(&lost).unwrap();
+            let error = (0..seconds).find_map(|_| {
+                if !is_idle {
+                    cluster.ask(Some(1), "INCR n");
+                }
+                tracker.step(&mut chain, None).err()
+            });
+            let is_found = matches!(&error, Some(Error::Input(why)) if why.contains(&lost));
+            assert!(is_found, "{lost}, {is_directory}, {is_idle}: {error:?}");
+        }
+    }
+}
+
+#[test]
+fn a_copy_of_a_cluster_does_not_continue_a_backup_that_has_gone_on_without_it() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let mut chain = tracker.take_over(0).unwrap();
+    let copied_ms = tracker.noted_step(&mut chain);
+    // The original starts again, and stays idle.
+    let mut chain = tracker.take_over(copied_ms).unwrap();
+    tracker.step(&mut chain, None).unwrap();
+    let noted_ms = tracker.noted_step(&mut chain);
+    let before = store.repository(None).ids();
+    assert!(matches!(
+        tracker.take_over(copied_ms),
+        Err(Error::Occupied(_))
+    ));
+    assert_eq!(store.repository(None).ids(), before);
+
+    // It crashes with a delta that it has not reported.
+    cluster.ask(Some(1), "INCR n");
+    tracker.step(&mut chain, None).unwrap();
+    let mut chain = tracker.take_over(noted_ms).unwrap();
+    tracker.noted_step(&mut chain);
+    // `backup forget` lets the copy replace it.
+    tracker.idle(&mut tracker.take_over(0).unwrap());
+}
+
+#[test]
+fn a_copy_that_has_begun_beside_its_original_gives_up() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let mut original = tracker.take_over(0).unwrap();
+    let copied_ms = tracker.noted_step(&mut original);
+    let mut copy = tracker.take_over(copied_ms).unwrap();
+    let error = (0..240).find_map(|_| {
+        tracker.noted_step(&mut original);
+        tracker.step(&mut copy, None).err()
+    });
+    assert!(matches!(error, Some(Error::Occupied(_))), "{error:?}");
+    assert_eq!(copy.stored_ms(), copied_ms);
 }
 
 #[test]

@@ -303,12 +303,7 @@ impl<'a> Life<'a> {
             .is_none_or(Chain::wants_successor);
         if wants_base && let Some(base) = self.create(cluster, Some(FOLLOWER)) {
             cluster.chain.replace(Some(Chain::new(base, SIZES)));
-            let retention = Retention::Follower {
-                periods: FOLLOWER.periods,
-                deltas_kept_ms: FOLLOWER.deltas_kept_ms,
-                cluster: cluster.name.clone(),
-            };
-            self.prune(retention, cluster, true);
+            self.prune(Retention::Follower { stalled_ms: 0 }, cluster, true);
         }
         for _ in 0..=self.below(12) {
             self.true_ms.update(|now_ms| now_ms + 1);

@@ -2,10 +2,13 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use mds_testkit::client::{Client, pipeline};
+use mds_testkit::process::holds_within;
 
-use crate::cluster::lab::{Lab, program};
+use crate::cluster::lab::{Lab, PATIENCE, mydatastore, program};
+use crate::start::{Node, PORT};
 
 /// Runs command lines against a lab, in a directory and with variables of their own.
 #[derive(Clone)]
@@ -117,7 +120,11 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     shell.expect("user set --new-password-file password default", 0, "");
     lab.act("kill-node", 3);
     let create = "backup create b --keep 1 --password-file password";
+    let created = shell.expect(create, 0, "stays because of a flush");
     shell.expect(create, 0, "deleted 1 backup");
+    let advice = created.split("`mydatastore ").nth(1).unwrap();
+    let prune = advice.split('`').next().unwrap();
+    shell.expect(&format!("{prune} b"), 0, "deleted 1 backup");
     lab.stop();
 
     full_disks_refuse_a_restore(directory);
@@ -151,6 +158,59 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     drop(lab);
 }
 
+#[test]
+fn a_copied_data_directory_continues_the_backup_only_on_request() {
+    const ORIGINAL: u16 = 54;
+    const COPY: u16 = 55;
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let location = root.join("b");
+    let location = location.to_str().unwrap();
+    let await_words = |line: &[&str], words: &str| {
+        let is_shown = holds_within(PATIENCE, || mydatastore(line).1.contains(words));
+        assert!(is_shown, "{line:?}: {}", mydatastore(line).1);
+    };
+    let cat = ["backup", "cat", location, "k"];
+    let start_and_write = |number: u16, value: &str| {
+        let node = Node::start(root, number, &["--backup", location]);
+        node.says("redis://");
+        let mut client = Client::connect(PORT + number).unwrap();
+        assert_eq!(client.call(&["SET", "k", value]).unwrap(), "+OK");
+        (node, client)
+    };
+    let http = |number: u16| format!("127.0.0.1:{}", PORT + number + 8101 - 6379);
+    let run_original = |value: &str| {
+        let (node, mut client) = start_and_write(ORIGINAL, value);
+        await_words(&cat, value);
+        // The last delta shows that the cluster has noted this base.
+        let listing = mydatastore(&["backup", "list", location, "--json"]).1;
+        let listing: serde_json::Value = serde_json::from_str(&listing).unwrap();
+        let base = listing["backups"].as_array().unwrap().last().unwrap();
+        let is_noted = || {
+            let status = mydatastore(&["status", "--json", "--node", &http(ORIGINAL)]).1;
+            let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+            status["continuous_backups"][0]["stored_ms"].as_u64() >= base["taken_at_ms"].as_u64()
+        };
+        assert!(holds_within(PATIENCE, is_noted));
+        drop(client.call(&["SHUTDOWN"]));
+        assert_eq!(node.ends().0, Some(0));
+    };
+    run_original("before the copy");
+    let directories = [ORIGINAL, COPY].map(|number| root.join((PORT + number).to_string()));
+    let copied = Command::new("cp").arg("-a").args(directories).status();
+    assert!(copied.unwrap().success());
+    run_original("production");
+
+    let _copy = start_and_write(COPY, "staging");
+    await_words(
+        &["status", "--node", &http(COPY)],
+        "another copy of this cluster",
+    );
+    assert!(mydatastore(&cat).1.contains("production"));
+    mydatastore(&["backup", "forget", location, "--node", &http(COPY)]);
+    await_words(&cat, "staging");
+}
+
 fn full_disks_refuse_a_restore(directory: &Path) {
     // A lab is ready only after a write, so its disks can fill only later.
     let mut lab = Lab::start("full");
@@ -180,7 +240,7 @@ fn damage_changes_nothing(shell: &Shell<'_>) {
 mod s3 {
     use std::io::{self, Read, Write};
     use std::net::{Shutdown, TcpListener, TcpStream};
-    use std::process::{Child, Command, Stdio};
+    use std::process::{Child, Stdio};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicI64, Ordering};
     use std::thread;
@@ -296,7 +356,7 @@ mod s3 {
         shell.expect("redis LLEN list --db 4", 0, "900");
 
         shell.expect("export shard.rdb --db 4", 0, "1 key");
-        let mut upload = std::process::Command::new("curl");
+        let mut upload = Command::new("curl");
         upload.args("-sSf --noproxy * --aws-sigv4 aws:amz:us-east-1:s3 -T shard.rdb".split(' '));
         upload.args([
             "-u",

@@ -133,7 +133,8 @@ Examples:
     #[command(after_help = "\
 The options apply to the backups of `create`. A continuous backup is pruned by the rules that it \
 has recorded. The backups of each cluster are counted separately, and its newest complete one \
-stays. Delete backups only with this command: a backup shares files with earlier ones.
+stays, as does the last before a flush. Delete backups only with this command: a backup shares \
+files with earlier ones.
 
 Examples:
   mydatastore backup prune DIR --keep 24 --keep-within 7d --dry-run

@@ -127,11 +127,18 @@ fn report_damage(pruned: &Pruned) -> Result<(), Failure> {
 }
 
 fn summary(pruned: &Pruned, verb: &str) -> String {
+    let spared = pruned.spared.iter().map(|id| {
+        format!(
+            "\nbackup {id} stays because of a flush or mass deletion, until `mydatastore backup \
+             prune --backup {id}` deletes it"
+        )
+    });
     format!(
-        "{verb} {} and {} of files; {} kept",
+        "{verb} {} and {} of files; {} kept{}",
         counted(pruned.deleted.len() as u64, "backup", "backups"),
         mds_units::size_text(pruned.freed_bytes),
         counted(pruned.kept.len() as u64, "backup is", "backups are"),
+        String::from_iter(spared),
     )
 }
 
