@@ -37,12 +37,17 @@ pub struct Needs {
     pub replies: bool,
     /// It uses the result of `PUBLISH` or `SPUBLISH`.
     pub subscribers: bool,
+    /// It computes the name of a command, so [its arguments](Needs::with_arguments) may add needs.
+    computes_name: bool,
 }
 
 impl Needs {
     /// Searches a text.
     pub fn of(text: &[u8]) -> Needs {
-        let mut needs = Needs::default();
+        let mut needs = Needs {
+            computes_name: has_computed_call(text),
+            ..Needs::default()
+        };
         for at in memchr::memchr2_iter(b'"', b'\'', text) {
             let after = &text[at + 1..];
             let mut near = after.iter().take(NAME_BYTES_MAX + 1);
@@ -66,7 +71,10 @@ impl Needs {
 
     /// These, and the needs of a script that calls the commands which its arguments name.
     #[must_use]
-    pub fn with_arguments(self, arguments: &[Bytes]) -> Needs {
+    pub fn with_arguments(mut self, arguments: &[Bytes]) -> Needs {
+        if !std::mem::take(&mut self.computes_name) {
+            return self;
+        }
         let commands = arguments.iter().filter_map(|argument| named(argument));
         commands.fold(self, Needs::with_command)
     }
@@ -99,8 +107,19 @@ impl Needs {
             pages: self.pages || other.pages,
             replies: self.replies || other.replies,
             subscribers: self.subscribers || other.subscribers,
+            computes_name: self.computes_name || other.computes_name,
         }
     }
+}
+
+/// Whether a text has a call like `redis.call(` or `pcall(redis.call,` that no quote follows.
+fn has_computed_call(text: &[u8]) -> bool {
+    memchr::memmem::find_iter(text, b"call").any(|at| {
+        let [b'(' | b',', rest @ ..] = text[at + "call".len()..].trim_ascii_start() else {
+            return false;
+        };
+        !matches!(rest.trim_ascii_start().first(), Some(b'"' | b'\''))
+    })
 }
 
 /// Splits off the name at the end of a text.
@@ -158,8 +177,25 @@ mod tests {
                 pages: expected == "pages",
                 replies: expected == "replies",
                 subscribers: expected == "subscribers",
+                computes_name: false,
             };
-            assert_eq!(Needs::of(text.as_bytes()), expected, "{text}");
+            let needs = Needs::of(text.as_bytes()).with_arguments(&[]);
+            assert_eq!(needs, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_argument_counts_as_a_name_only_if_the_script_computes_one() {
+        for (text, asks) in [
+            ("return redis.call(unpack(ARGV))", true),
+            ("pcall(redis.call, ARGV[1])", true),
+            (
+                "local rcall = redis.call rcall ( 'set', 'k', ARGV[1])",
+                false,
+            ),
+        ] {
+            let needs = Needs::of(text.as_bytes()).with_arguments(&["info".into()]);
+            assert_eq!(needs != Needs::default(), asks, "{text}");
         }
     }
 }

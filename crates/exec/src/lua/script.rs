@@ -111,9 +111,10 @@ impl Script {
             || !self.keys.iter().all(|key| fits_any_keyspace(key))
     }
 
-    /// What its text shows that it may ask a front-end.
+    /// What its text and its arguments show that it may ask a front-end.
     pub fn needs(&self) -> Needs {
-        self.needs.unwrap_or_else(|| Needs::of(&self.text))
+        let of_text = self.needs.unwrap_or_else(|| Needs::of(&self.text));
+        of_text.with_arguments(&self.arguments)
     }
 
     /// The same script, whose text need not be searched again: `needs` are [`Needs::of`] that text.

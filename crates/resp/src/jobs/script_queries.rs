@@ -83,6 +83,7 @@ impl ScriptQueries {
             pages,
             replies,
             subscribers,
+            ..
         } = program.needs();
         let asks = (listings || pages) && !is_cluster || replies || subscribers;
         (asks || is_traced).then(|| {
