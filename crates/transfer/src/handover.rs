@@ -166,7 +166,7 @@ pub struct Handover<'a> {
     pub users: Vec<String>,
     /// The number of Sentinels that monitor a node.
     pub sentinel_count: u64,
-    /// Tells the user something before the databases close.
+    /// Tells the user something at once.
     pub announce: &'a dyn Fn(&str),
     /// A random number.
     pub seed: u64,
@@ -180,7 +180,10 @@ impl Handover<'_> {
     pub fn run(mut self) -> Result<Outcome> {
         let earlier = Fence::current(self.cluster)?;
         let fence = match &earlier {
-            Some(fence) if self.was_promoted(fence)? => return Ok(Outcome::PromotedEarlier),
+            Some(fence) if self.was_promoted(fence)? => {
+                self.store_promotion();
+                return Ok(Outcome::PromotedEarlier);
+            }
             Some(fence) => fence.clone(),
             None => self.prepare()?,
         };
@@ -192,11 +195,23 @@ impl Handover<'_> {
         let report = compared.map_err(|error| self.undo(&fence.at(Stage::Fenced), error))?;
         self.promote(&fence)?;
         let pause_ms = self.cluster.now_ms().saturating_sub(began_ms);
+        self.store_promotion();
         Ok(Outcome::Promoted {
             report,
             pause_ms,
             left_behind,
         })
+    }
+
+    /// Removes `replicaof`, and the fence of an import, from the server's configuration file.
+    fn store_promotion(&mut self) {
+        if let Err(error) = fence::store(self.replica) {
+            (self.announce)(&format!(
+                "{} has not stored its promotion: {error}. Remove any `replicaof` and \
+                 `min-replicas-to-write` from its options before it restarts",
+                self.target
+            ));
+        }
     }
 
     /// Whether the command that has raised this fence has promoted the replica.
