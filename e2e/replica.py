@@ -9,6 +9,8 @@
 3. `handover` is interrupted later and later, until it succeeds. Each time exactly one side has to accept writes.
 4. A single node returns after a crash, a restore, with an older directory, and empty. Only after the crash may it
    overwrite its replica unasked.
+5. A replica that restarts from its AOF gets a copy from a node that has kept running, and none from an older directory.
+6. Three nodes are stopped together while clients write. The replica has to have every acknowledged write.
 
 A seed fixes the commands, but not their timing.
 """
@@ -25,12 +27,13 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from harness import Client, Node, ReplyError, start_cluster, wait
+from harness import PASSWORD, PATIENCE_S, Client, Node, ReplyError, start_cluster, wait
 from random_commands import KEY_NAMES, draw, resize, templates_for
-from redis_server import start_replica
+from redis_server import RedisServer, start_replica
 
 DATABASES = (0, 7, 15)
 #: Only Redis 8.8 can hold what these leave in a stream, and only after a new copy.
@@ -215,6 +218,74 @@ def keep_the_last_copy(options: argparse.Namespace, stack: contextlib.ExitStack)
         expect_refusal(words, directory)
 
 
+def keep_an_aof(options: argparse.Namespace, stack: contextlib.ExitStack) -> None:
+    home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    (node,) = start_cluster(options.binary.resolve(), home, options.port, 1, [], stack)
+    link = ["--masterauth", PASSWORD, "--replicaof", "127.0.0.1", str(node.port)]
+    replica = RedisServer(options.server, options.port - 1, ["--appendonly", "yes", *link], stack)
+
+    def replicate(value: str) -> None:
+        node.await_write()
+        with contextlib.closing(Client(node.port)) as client:
+            client.call("SET", "last", value)
+        wait(f"the replica has `{value}`", lambda: replica.client.call("GET", "last") == value)
+        wait("its AOF is complete", has_whole_aof)
+
+    def has_whole_aof() -> bool:
+        fields = replica.client.info("persistence")
+        return fields["aof_rewrite_in_progress"] == fields["aof_rewrite_scheduled"] == "0"
+
+    replica.start()
+    replicate("older")
+    node.shut_down()
+    shutil.copytree(node.directory, home / "older")
+    node.start()
+    replicate("before its restart")
+    replica.shut_down()
+    replica.start()
+    replicate("newer")
+    replica.shut_down()
+    node.stop()
+    shutil.rmtree(node.directory)
+    (home / "older").rename(node.directory)
+    node.start()
+    replica.start()
+    wait("health names the replica", lambda: "restarted from its AOF" in str(node.get("/v1/health")))
+    if replica.client.call("GET", "last") != "newer":
+        sys.exit("FAILED: an older directory has overwritten the AOF of the replica")
+
+
+def stop_together(options: argparse.Namespace, stack: contextlib.ExitStack) -> None:
+    home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    nodes = start_cluster(options.binary.resolve(), home, options.port, 3, [], stack)
+    replica = start_replica(options.server, options.port - 1, nodes[0], [], stack)
+
+    def count(node: Node) -> int:
+        """Returns the last number that was acknowledged."""
+        last = 0
+        with contextlib.suppress(OSError, ReplyError), contextlib.closing(Client(node.port)) as client:
+            while True:
+                last = client.call("INCR", f"count:{node.port}")
+        return last
+
+    def counts_of_replica() -> list[int]:
+        return [int(replica.call("GET", f"count:{node.port}") or 0) for node in nodes]
+
+    with ThreadPoolExecutor(len(nodes)) as pool:
+        counted = pool.map(count, nodes)
+        try:
+            wait("all clients write", lambda: all(counts_of_replica()))
+        finally:
+            for node in nodes:
+                node.process.terminate()
+        acknowledged = list(counted)
+    for node in nodes:
+        node.process.wait(PATIENCE_S)
+    replicated = counts_of_replica()
+    if any(has < wanted for has, wanted in zip(replicated, acknowledged, strict=True)):
+        sys.exit(f"FAILED: after the stop the replica has {replicated} of {acknowledged} writes")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
@@ -236,8 +307,9 @@ def main() -> int:
         ends = [line for line in nodes[0].log.read_text().splitlines() if "Redis replica has ended" in line]
         if ends:
             sys.exit(f"FAILED: the replica has needed more than one copy: {ends}")
-    with contextlib.ExitStack() as stack:
-        keep_the_last_copy(options, stack)
+    for scenario in (keep_the_last_copy, keep_an_aof, stop_together):
+        with contextlib.ExitStack() as stack:
+            scenario(options, stack)
     print(f"equal after {trial.commands} commands, {kills} kills and {interrupts} interrupted handovers")
     return 0
 

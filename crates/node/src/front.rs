@@ -235,7 +235,8 @@ pub struct FormerStream {
     pub id: String,
     /// The replica's offset in it.
     pub offset: u64,
-    /// A node that is still running has seen that link online.
+    /// A node that is still running has seen that link online or, if the replica knows no ID, one
+    /// to its address.
     pub has_witness: bool,
 }
 
@@ -306,6 +307,10 @@ pub trait Frontend {
 
     /// The link of the replica on this connection has progressed.
     fn on_link_report(&mut self, conn: u64, report: LinkReport);
+
+    /// Whether a Redis replica still needs this node. It is asked again and again at a stop, once
+    /// the last write has been acknowledged.
+    fn is_needed_by_replica(&mut self, now: Now, core: &dyn Submit) -> bool;
 
     /// Opens a connection that is logged in already. If its user is gone or disabled,
     /// none is opened, and [`Frontend::must_close_now`] says so.

@@ -293,6 +293,10 @@ impl Frontend for RespFront {
         self.take_link_report(conn, report);
     }
 
+    fn is_needed_by_replica(&mut self, now: Now, core: &dyn Submit) -> bool {
+        self.must_stay_for_replica(now, core)
+    }
+
     fn open_for(&mut self, conn: u64, caller: Caller) {
         let user = self.shared.users.find(caller.user.as_bytes());
         if user.is_some_and(|user| user.is_on) {

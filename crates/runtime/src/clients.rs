@@ -119,6 +119,10 @@ async fn accept(listener: &Listener) -> std::io::Result<Arrival> {
 }
 
 impl Client {
+    pub(super) fn is_replica(&self) -> bool {
+        self.link.get().is_some()
+    }
+
     /// Returns a receiver that completes when the client's input has ended.
     fn begin_login(&self) -> oneshot::Receiver<()> {
         let (login, input_end) = oneshot::channel();

@@ -49,6 +49,7 @@ use super::protection::Protection;
 use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::{ScriptThreads, WorkDone};
 use super::socket::Socket;
+use super::stop::StopStep;
 use super::store_thread::DoneQueue;
 use super::{clock, peers, pipelines};
 use crate::listener::{ClientPort, listener_task};
@@ -76,9 +77,8 @@ pub(super) type Call = (Request, oneshot::Sender<Result<Outcome, RequestError>>)
 /// A request for a report of the front-end, and where the report goes.
 pub(super) type ActivityCall = (Topic, oneshot::Sender<Option<Activity>>);
 
-/// That the node is to take leave of its clients: for how long it says so first, and who waits for
-/// the end.
-pub(super) type LeaveCall = (Duration, oneshot::Sender<()>);
+/// A step before the node's stop, and who waits for its end.
+pub(super) type LeaveCall = (StopStep, oneshot::Sender<()>);
 
 /// What came of opening the store.
 pub(super) struct Opening {
@@ -671,8 +671,11 @@ async fn script_task(shared: Rc<DataLoop>, mut runs: mpsc::UnboundedReceiver<Wor
 }
 
 async fn leave_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<LeaveCall>) {
-    while let Some((notice, caller)) = calls.recv().await {
-        shared.take_leave(notice).await;
+    while let Some((step, caller)) = calls.recv().await {
+        match step {
+            StopStep::TakeLeave(notice) => shared.take_leave(notice).await,
+            StopStep::AwaitReplica => shared.await_replica().await,
+        }
         // The caller may have lost its patience.
         let _ = caller.send(());
     }

@@ -27,6 +27,7 @@ use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
 use super::introductions::Introductions;
 use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
 use super::rdb::RdbCalls;
+use super::stop::StopStep;
 use super::usage::{Count, CountScope, Recount, UsageMeter};
 use super::{clock, control_loop};
 
@@ -116,9 +117,18 @@ impl NodeHandle {
     /// stop, and serves on; then it takes no more clients and lets them go, each when it has its
     /// answers. Ends early if nobody asks anything.
     pub async fn take_leave(&self, notice: Duration) {
+        self.prepare_stop(StopStep::TakeLeave(notice)).await;
+    }
+
+    /// Waits for a limited time until a Redis replica has all writes. The clients have left.
+    pub async fn await_replica(&self) {
+        self.prepare_stop(StopStep::AwaitReplica).await;
+    }
+
+    async fn prepare_stop(&self, step: StopStep) {
         let (caller, done) = oneshot::channel();
         // If the data thread has ended, or is doing so already, there is nobody to take leave of.
-        if self.leave.try_send((notice, caller)).is_ok() {
+        if self.leave.try_send((step, caller)).is_ok() {
             let _ = done.await;
         }
     }

@@ -1,7 +1,8 @@
 //! How a node lets its Redis clients go before a planned stop.
 //!
 //! It announces the stop to the other nodes and to load balancers, and keeps serving. Then it
-//! closes its ports, and dismisses the connections in [`STAGES`].
+//! closes its ports, and dismisses the connections in [`STAGES`]. In the end a Redis replica gets
+//! the last writes.
 //!
 //! **Invariants**
 //!
@@ -19,6 +20,7 @@ use std::time::Duration;
 use mds_node::front::Dismissal;
 use tokio::time::Instant;
 
+use super::clients::Client;
 use super::clock;
 use super::data_loop::{DataLoop, FAREWELL_MAX};
 
@@ -41,6 +43,17 @@ const READING_PER_BYTE: Duration = Duration::from_micros(20);
 
 /// A client has at most this long to read what has left the node.
 const READING_MAX: Duration = Duration::from_secs(3);
+
+/// How long a Redis replica may take to catch up: the default of Redis' `shutdown-timeout`.
+const REPLICA_WAIT_MAX: Duration = Duration::from_secs(10);
+const REPLICA_CHECK_EVERY: Duration = Duration::from_millis(10);
+
+/// What the data thread is asked to do before a stop.
+pub(super) enum StopStep {
+    /// With the time for which it is announced.
+    TakeLeave(Duration),
+    AwaitReplica,
+}
 
 /// Until when the replies of a client may be on their way, in the kernel or in a proxy. A pool's
 /// idle connections never close by themselves, so a stop cannot simply wait for all to close.
@@ -84,11 +97,30 @@ impl DataLoop {
             self.dismiss_clients(dismissal);
             self.until(time_max, || self.has_sent_last_replies()).await;
         }
-        self.until(FAREWELL_MAX, || self.clients.borrow().is_empty())
-            .await;
+        let have_left = || self.clients.borrow().values().all(Client::is_replica);
+        self.until(FAREWELL_MAX, have_left).await;
         while Instant::now() < end && self.may_have_replies_under_way() {
             tokio::time::sleep(QUIET_CHECK_EVERY).await;
         }
+    }
+
+    /// Waits until a Redis replica has all writes that were acknowledged so far.
+    pub(super) async fn await_replica(&self) {
+        let until = Instant::now() + REPLICA_WAIT_MAX;
+        while self.is_needed_by_replica() {
+            if Instant::now() >= until {
+                tracing::warn!("stopping, although the Redis replica may lack the last writes");
+                return;
+            }
+            self.schedule_flush();
+            tokio::time::sleep(REPLICA_CHECK_EVERY).await;
+        }
+    }
+
+    fn is_needed_by_replica(&self) -> bool {
+        let mut core = self.core.borrow_mut();
+        let now = core.now(clock::machine());
+        self.front.borrow_mut().is_needed_by_replica(now, &*core)
     }
 
     fn may_have_replies_under_way(&self) -> bool {
@@ -130,6 +162,7 @@ impl DataLoop {
         let clients = self.clients.borrow();
         clients
             .iter()
+            .filter(|(_, client)| !client.is_replica())
             .all(|(&conn, client)| front.has_had_last_reply(conn) && client.socket.unsent() == 0)
     }
 }

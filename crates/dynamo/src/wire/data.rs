@@ -430,7 +430,8 @@ pub struct News {
     /// `ip:port` at which the sender's Sentinel port listens. Empty if it is not told.
     #[prost(string, tag = "12")]
     pub sentinel_addr: String,
-    /// The replication IDs of the links that the sender, or a node before it, has seen online.
+    /// The replication IDs and the addresses of the links that the sender, or a node before it, has
+    /// seen online.
     #[prost(string, repeated, tag = "13")]
     pub witnessed_links: Vec<String>,
     /// `ip:port` at which the sender's replica port listens. Empty if it is not told.
@@ -451,6 +452,9 @@ pub struct News {
     /// The ID of the client that an `invalidation` was for, if that is not connected.
     #[prost(uint64, optional, tag = "19")]
     pub missing_client: Option<u64>,
+    /// The sender is stopping, and has acknowledged its last write.
+    #[prost(bool, tag = "20")]
+    pub has_no_clients: bool,
 }
 
 /// What a [`FrontRequest`] asks for.

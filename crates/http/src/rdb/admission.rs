@@ -14,8 +14,8 @@ use mds_transfer::{Error, Result};
 use mds_types::{Epoch, RequestId};
 use tokio::time::sleep;
 
-use super::emptiness;
 use super::history::origin_of;
+use super::probe;
 use crate::{App, diagnostics};
 
 /// What `PSYNC` names if the replica knows no stream.
@@ -117,12 +117,14 @@ async fn judge(
     let Some(link) = (request.link.as_ref()).filter(|_| request.options.is_server()) else {
         return Ok(Holds::Nothing);
     };
+    let has_witness = (request.former_stream.iter()).any(|stream| stream.has_witness);
     let divergence = match view.redis_replicas.last_link(address) {
-        Some(epoch) if epoch >= replaced => return Ok(Holds::Link(epoch)),
-        Some(_) => Divergence::Replaced,
+        Some(epoch) if epoch < replaced => Divergence::Replaced,
+        Some(epoch) if has_witness => return Ok(Holds::Link(epoch)),
+        Some(_) => Divergence::AllRestarted,
         None => Divergence::Unknown,
     };
-    if emptiness::is_empty(&link.host, link.port as u16).await {
+    if probe::is_empty(&link.host, link.port as u16).await {
         return Ok(Holds::Nothing);
     }
     Ok(Holds::LastCopy(divergence))

@@ -30,7 +30,7 @@ use super::admission::{admit, note_link};
 use super::history::{HistoryFile, origin_of};
 use super::snapshots::{NodeSnapshots, stopped};
 use super::spool::{Spool, spare_disk_bytes};
-use super::{Pieces, file, send_content, send_error};
+use super::{Pieces, file, probe, send_content, send_error};
 use crate::App;
 
 /// The time between two snapshots, and the least one while clients ask for the offset.
@@ -272,6 +272,10 @@ impl Link {
         let mut abilities = Abilities::of(options.valkey_version, options.is_redis_8);
         abilities.has_modules &= !self.state().may_lack_modules;
         abilities.has_multi_key_delete = options.is_server();
+        if options.is_server() {
+            let ReplicaLink { host, port, .. } = &self.described;
+            abilities.remove(probe::lacks(host, *port as u16).await)?;
+        }
         let snapshots = snapshots.clone();
         let link = self.described.clone();
         let measured = file::measure(&self.pieces, move || {

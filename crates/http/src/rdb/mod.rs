@@ -9,7 +9,7 @@
 //! | `snapshots.rs` | this node's snapshots, for a thread that may block |
 //! | `file.rs` | sending the file |
 //! | `link.rs`, `spool.rs` | the stream that follows the file, for a replica |
-//! | `admission.rs`, `history.rs`, `emptiness.rs` | which replicas may get a copy |
+//! | `admission.rs`, `history.rs`, `probe.rs` | which replicas may get a copy |
 //! | `status.rs` | that link in health and metrics |
 //!
 //! **Invariants**
@@ -18,10 +18,10 @@
 //! 2. The work ends, and its snapshots are released, when the client has gone.
 
 mod admission;
-mod emptiness;
 mod file;
 mod history;
 mod link;
+mod probe;
 mod snapshots;
 mod spool;
 pub(crate) mod status;
@@ -34,9 +34,9 @@ use bytes::BytesMut;
 use mds_node::front::RdbOptions;
 use mds_runtime::{NodeHandle, RdbCall};
 use mds_transfer::cut::{Cut, Cuts, Wanted};
-use mds_transfer::export::{Export, check_open};
+use mds_transfer::export::{Export, check_open, has_keys};
 use mds_transfer::rdb::{Dialect, Layout, Streamed, Writer};
-use mds_transfer::{Error, Mapping, Pinned, Result, Sink, Storage};
+use mds_transfer::{Error, Mapping, Pinned, Result, Sink, Storage, refuse};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_blocking;
 
@@ -108,6 +108,35 @@ pub async fn write_file<F: Storage>(
     written.map_err(|_| stopped())?
 }
 
+/// Checks that a file of the databases would have all keys of the cluster.
+///
+/// # Errors
+/// The Cluster port has keys, or no snapshot can be made.
+pub async fn check_file_is_whole(app: Arc<App>) -> Result<()> {
+    let (caller, _is_waiting) = mpsc::channel(1);
+    let snapshots = NodeSnapshots::new(app, &caller)?;
+    let check = move || check_whole(&snapshots, &snapshots.take(&Wanted::default())?);
+    spawn_blocking(check).await.map_err(|_| stopped())?
+}
+
+fn records_of<'a>(snapshots: &'a NodeSnapshots, cut: &'a Cut) -> Pinned<'a> {
+    Pinned {
+        pins: snapshots,
+        cut,
+        partition_count: snapshots.partition_count,
+    }
+}
+
+fn check_whole(snapshots: &NodeSnapshots, cut: &Cut) -> Result<()> {
+    if has_keys(&records_of(snapshots, cut), None, cut.at_ms)? {
+        return refuse(
+            "the Cluster port has keys, which an RDB file of the databases lacks: use \
+             `mydatastore backup`, or `mydatastore export`",
+        );
+    }
+    Ok(())
+}
+
 fn warn_of(indexes_left_out: Vec<String>) {
     for index in indexes_left_out {
         tracing::warn!(index, "an RDB file cannot hold the definition of an index");
@@ -120,6 +149,9 @@ async fn send_export(app: Arc<App>, call: &RdbCall) -> Result<()> {
     let options = call.request.options;
     let measured = file::measure(&call.pieces, move || {
         let cut = snapshots.take(&Wanted::default())?;
+        if !options.has_only_functions {
+            check_whole(&snapshots, &cut)?;
+        }
         let mut writer = Writer::new(Layout::default(), Dialect::Redis);
         warn_of(export(&snapshots, &cut, options, &mut writer)?);
         Ok((snapshots, cut, Layout::of(writer)?))
@@ -144,11 +176,7 @@ fn export(
     options: RdbOptions,
     sink: &mut dyn Sink,
 ) -> Result<Vec<String>> {
-    let records = Pinned {
-        pins: snapshots,
-        cut,
-        partition_count: snapshots.partition_count,
-    };
+    let records = records_of(snapshots, cut);
     let databases = Mapping::All.pairs().into_iter();
     let databases = databases.filter(|_| !options.has_only_functions);
     let export = Export {

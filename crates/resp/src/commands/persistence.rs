@@ -124,6 +124,7 @@ pub(super) fn shutdown(call: &mut Call<'_>) -> Planned {
     if !(1..call.len()).all(is_known) || has("SAVE") && has("NOSAVE") {
         return Err(SYNTAX_ERROR.into());
     }
+    let stops_at_once = has("NOW");
     let at_stop = match (has("SAVE"), has("NOSAVE")) {
         (true, _) => SaveAtStop::Always,
         (_, true) => SaveAtStop::Never,
@@ -136,6 +137,7 @@ pub(super) fn shutdown(call: &mut Call<'_>) -> Planned {
     } else {
         Action::Shutdown
     };
+    call.shared.replica_links.stops_at_once = stops_at_once;
     acl::audit(call, "SHUTDOWN");
     call.shared.config.rdb_file.saves().at_stop = at_stop;
     Ok(action)

@@ -32,6 +32,9 @@ const CONFINED_USER: &str = "NOPERM PSYNC sends all keys, so its user must not b
 const HANDED_OVER: &str = "a handover has closed the databases of this cluster, so they may be \
     outdated: no replica gets a copy";
 
+/// What `PSYNC` names if the replica knows no stream.
+const NO_ID: &str = "?";
+
 /// A replica cannot make a stream begin at a higher offset, so that sums do not overflow.
 const FIRST_OFFSET_MAX: u64 = 1 << 52;
 
@@ -130,10 +133,15 @@ pub(super) fn psync(call: &mut Call<'_>) -> Planned {
     });
     acl::audit(call, "PSYNC");
     let former_id = shown(call.arg(1));
-    let has_witness = call.shared.replica_links.witnessed.contains(&former_id);
+    let former_link = if former_id == NO_ID {
+        &replica
+    } else {
+        &former_id
+    };
+    let has_witness = call.shared.replica_links.witnessed.contains(former_link);
     if has_witness {
         // The replica keeps this ID for as long as its copies fail.
-        call.shared.replica_links.witness(&former_id);
+        call.shared.replica_links.witness(former_link);
     }
     let former_stream = Some(FormerStream {
         has_witness,

@@ -5,6 +5,7 @@
 //! 1. A command that has started is answered, and no other has any effect. So a client can resend
 //!    its unanswered commands to another node.
 //! 2. A blocked command ends as if its client had [hung up](super::hang_up), and consumes nothing.
+//! 3. A replica stays, because it has yet to get the last writes.
 
 use mds_node::front::Dismissal;
 
@@ -29,6 +30,7 @@ impl RespFront {
     pub(crate) fn end_if_dismissed(&mut self, id: u64, dismissal: Dismissal) {
         if let Some(conn) = self.conn_mut(id)
             && !conn.ending
+            && !conn.client.is_replica
             && includes(dismissal, conn)
         {
             conn.end_before(conn.slots.next_slot());

@@ -5,12 +5,13 @@
 //!
 //! The link sends a difference about once a second, so its offset alone would not cover the latest
 //! writes. `INFO replication` and `ROLE` therefore ask the link for a new snapshot, and wait for
-//! it. `WAIT` does too, and then waits until the replica has acknowledged that offset.
+//! it. `WAIT` does too, and then waits until the replica has acknowledged that offset. So does a
+//! node that stops.
 //!
 //! **Invariant**: a client is told an offset that a replica can have only if that offset includes
 //! every write that was acknowledged before the client asked.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
@@ -38,7 +39,7 @@ const QUESTIONS_MAX: usize = 16 * 1024;
 /// latest news.
 const UNREACHED_BYTES: u64 = 1 << 40;
 
-/// The latest links that are remembered as witnessed.
+/// The latest IDs and addresses that are remembered as witnessed.
 const WITNESSED_LINKS_MAX: usize = 64;
 
 /// The link as one reply shows it.
@@ -64,16 +65,54 @@ struct Waiting {
 /// After the end of a link, `WAIT` expects its replica back for so long: Redis' `repl-timeout`.
 const RETURN_NS_MAX: u64 = 60_000_000_000;
 
+/// The offset that includes all writes up to some instant.
+#[derive(Debug, Default)]
+struct WantedOffset {
+    /// The ID of the link that was asked, and the question.
+    asked: Option<(String, OffsetQuestion)>,
+    /// The offset, once the link has said it.
+    offset: Option<u64>,
+}
+
+impl WantedOffset {
+    fn new(link_id: String, question: OffsetQuestion) -> WantedOffset {
+        WantedOffset {
+            asked: Some((link_id, question)),
+            offset: None,
+        }
+    }
+
+    /// The offsets of an earlier link mean nothing to this one.
+    fn question_to(&self, link_id: &str) -> Option<OffsetQuestion> {
+        let (asked, question) = self.asked.as_ref()?;
+        (asked == link_id).then_some(*question)
+    }
+
+    /// Takes the link's answers, and returns whether the replica has acknowledged the offset.
+    fn is_reached(&mut self, link: &ReplicaLink, answers: &[OffsetQuestion]) -> bool {
+        let Some(OffsetQuestion { node, number }) = self.question_to(&link.id) else {
+            return false;
+        };
+        if answers
+            .iter()
+            .any(|answer| answer.node == node && answer.number >= number)
+        {
+            self.offset.get_or_insert(link.offset);
+        }
+        link.is_online
+            && self
+                .offset
+                .is_some_and(|offset| offset <= link.acknowledged)
+    }
+}
+
 /// A `WAIT` for the replica.
 #[derive(Debug)]
 struct Wait {
     conn: Key,
     slot: u64,
     deadline_ns: u64,
-    /// The ID of the link that was asked, and the question.
-    asked: Option<(String, OffsetQuestion)>,
-    /// The offset that includes the client's writes, once the link has said it.
-    offset: Option<u64>,
+    wanted: WantedOffset,
 }
 
 /// The link that this node runs.
@@ -95,12 +134,18 @@ pub(crate) struct ReplicaLinks {
     last_question: u64,
     waiting: VecDeque<Waiting>,
     waits: Vec<Wait>,
+    /// What the replica has to get before this node stops.
+    wanted_at_stop: WantedOffset,
+    /// The other nodes that are stopping, and have acknowledged their last write.
+    nodes_without_clients: BTreeSet<NodeId>,
+    /// `SHUTDOWN NOW`.
+    pub(crate) stops_at_once: bool,
     /// Until when a replica is expected, although there is no link.
     expected_until_ns: u64,
     pub(crate) events: Vec<(u64, LinkEvent)>,
     pub(crate) refused: RefusedReplicas,
-    /// The IDs of earlier links. Only running nodes pass them on, so the cluster cannot
-    /// have been set back to older directories since.
+    /// The IDs and the addresses of earlier links. Only running nodes pass them on, so the cluster
+    /// cannot have been set back to older directories since.
     pub(crate) witnessed: VecDeque<String>,
 }
 
@@ -238,21 +283,52 @@ impl RespFront {
             conn: key,
             slot: conn.reserve_slot(),
             deadline_ns: now.mono_ns.saturating_add(timeout_ns),
-            asked: None,
-            offset: None,
+            wanted: WantedOffset::default(),
         });
         self.ask_for_waits(now, core);
     }
 
-    /// Asks the link for the waits that have not asked it yet. The offsets of an earlier link mean
-    /// nothing to it.
+    /// Whether a stopping node has to stay, because the replica may lack a write. If several stop,
+    /// the one with the link stays for the writes of the others, and they stay for its snapshots.
+    pub(crate) fn must_stay_for_replica(&mut self, now: Now, core: &dyn Submit) -> bool {
+        let view = core.view();
+        let links = &mut self.shared.replica_links;
+        let mut latest = links.latest.iter();
+        let running = latest
+            .find(|(node, link)| !link.has_ended && node.is_none_or(|node| view.is_alive(node)));
+        // A minority gets no snapshot.
+        let alive = view.members.keys().filter(|node| view.is_alive(**node));
+        let is_of_use = !links.stops_at_once && 2 * alive.count() >= view.members.len();
+        let Some((&link_node, link)) = running.filter(|_| is_of_use) else {
+            return false;
+        };
+        if links.wanted_at_stop.question_to(&link.id).is_none() {
+            let link_id = link.id.clone();
+            let question = self.ask_for_offset(now, core);
+            self.shared.replica_links.wanted_at_stop = WantedOffset::new(link_id, question);
+            self.shared.peers.outgoing.push(News {
+                has_no_clients: true,
+                ..News::default()
+            });
+            return true;
+        }
+        let is_stopping = |node| node != view.me && view.is_alive(node) && !core.serves(node);
+        let may_write = |node| is_stopping(node) && !links.nodes_without_clients.contains(&node);
+        let awaits_others = match link_node {
+            Some(node) => is_stopping(node),
+            None => view.members.keys().copied().any(may_write),
+        };
+        awaits_others || !links.wanted_at_stop.is_reached(link, &[])
+    }
+
+    /// Asks the link for the waits that have not asked it yet.
     fn ask_for_waits(&mut self, now: Now, core: &dyn Submit) {
         let links = &mut self.shared.replica_links;
         let Some(link) = links.current(core).map(|link| link.id.clone()) else {
             return;
         };
         links.expected_until_ns = now.mono_ns + RETURN_NS_MAX;
-        let is_new = |wait: &Wait| wait.asked.as_ref().is_none_or(|(asked, _)| *asked != link);
+        let is_new = |wait: &Wait| wait.wanted.question_to(&link).is_none();
         if links.waits.iter().any(is_new) {
             let question = self.ask_for_offset(now, core);
             for wait in self
@@ -262,8 +338,7 @@ impl RespFront {
                 .iter_mut()
                 .filter(|wait| is_new(wait))
             {
-                wait.asked = Some((link.clone(), question));
-                wait.offset = None;
+                wait.wanted = WantedOffset::new(link.clone(), question);
             }
         }
     }
@@ -281,24 +356,10 @@ impl RespFront {
 
     /// Ends the waits that the replica has caught up with.
     fn advance_waits(&mut self, link: &ReplicaLink, answers: &[OffsetQuestion]) {
-        let waits = &mut self.shared.replica_links.waits;
-        let has_arrived = |wait: &mut Wait| {
-            let asked = wait.asked.as_ref().filter(|(asked, _)| *asked == link.id);
-            let Some(&(_, OffsetQuestion { node, number })) = asked else {
-                return false;
-            };
-            if answers
-                .iter()
-                .any(|answer| answer.node == node && answer.number >= number)
-            {
-                wait.offset.get_or_insert(link.offset);
-            }
-            link.is_online
-                && wait
-                    .offset
-                    .is_some_and(|offset| offset <= link.acknowledged)
-        };
-        for wait in Vec::from_iter(waits.extract_if(.., has_arrived)) {
+        let links = &mut self.shared.replica_links;
+        links.wanted_at_stop.is_reached(link, answers);
+        let has_arrived = |wait: &mut Wait| wait.wanted.is_reached(link, answers);
+        for wait in Vec::from_iter(links.waits.extract_if(.., has_arrived)) {
             self.end_wait(&wait, 1);
         }
     }
@@ -346,10 +407,12 @@ impl RespFront {
         let answered = questions.partition_point(|(wanted, _)| *wanted <= report.answered);
         let answers = Vec::from_iter(questions.drain(..answered).map(|(_, question)| question));
         links.latest.insert(None, report.link.clone());
+        let address = format!("{}:{}", report.link.host, report.link.port);
+        links.witness(&address);
         links.witness(&report.link.id);
         self.answer_offsets(&report.link, &answers);
         self.shared.peers.outgoing.push(News {
-            witnessed_links: vec![report.link.id.clone()],
+            witnessed_links: vec![report.link.id.clone(), address],
             replica_link: Some(report.link),
             offset_answers: answers,
             ..News::default()
@@ -360,6 +423,13 @@ impl RespFront {
         let links = &mut self.shared.replica_links;
         if let Some(question) = news.offset_question {
             links.take_question(question);
+        }
+        if news.begins {
+            links.nodes_without_clients.remove(&from);
+        }
+        if news.has_no_clients && links.nodes_without_clients.insert(from) && links.own.is_some() {
+            // An offset from before this news may lack that node's last writes.
+            links.wanted_at_stop = WantedOffset::default();
         }
         for id in news.witnessed_links.iter().rev() {
             links.witness(id);

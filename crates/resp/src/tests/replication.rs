@@ -272,3 +272,33 @@ fn wait_counts_the_replica_when_it_has_acknowledged_the_writes_so_far() {
     assert_eq!(client.output(), b":0\r\n");
     assert_eq!(client.text("WAIT 1 0"), ":2\r\n");
 }
+
+#[test]
+fn a_stopping_node_stays_until_the_replica_has_its_writes_and_the_link_needs_no_snapshot() {
+    let report = |link, offset_answers| News {
+        replica_link: Some(link),
+        offset_answers,
+        ..News::default()
+    };
+    let link = |offset, acknowledged| ReplicaLink {
+        acknowledged,
+        ..online_link(offset)
+    };
+    let stays = |client: &mut Client| client.front.is_needed_by_replica(client.now, &client.core);
+    let mut client = Client::single();
+    assert!(!stays(&mut client));
+    client.hear(NodeId(2), report(link(700, 700), Vec::new()));
+    assert!(stays(&mut client));
+    let news = client.front.take_news();
+    assert!(news.iter().any(|news| news.has_no_clients));
+    let questions = Vec::from_iter(news.iter().filter_map(|news| news.offset_question));
+    client.hear(NodeId(2), report(link(900, 700), questions));
+    assert!(stays(&mut client));
+    client.hear(NodeId(2), report(link(900, 900), Vec::new()));
+    assert!(!stays(&mut client));
+
+    client.core.unready = vec![NodeId(2)];
+    assert!(stays(&mut client));
+    client.text("SHUTDOWN NOW");
+    assert!(!stays(&mut client));
+}

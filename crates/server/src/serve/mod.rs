@@ -1,11 +1,12 @@
 //! One node, from configuration to the last drained request.
 //!
 //! The process runs until SIGTERM or Ctrl-C. Then it says for `stop_notice_ms` that it is about to
-//! stop, lets its clients go, lets what is in progress finish and exits 0, in under five seconds;
-//! with `on_stop = "leave"` it leaves the ring before that. What it cannot start with it says in
-//! one sentence that names the way out, and exits non-zero; so it does when a part of it fails for
-//! good while it runs (a sync that failed, a directory that turns out to be a clone), because a
-//! node that does not keep its promises must not answer.
+//! stop, lets its clients go, lets what is in progress finish and exits 0, in under five seconds
+//! unless it saves the RDB file or waits for a Redis replica; with `on_stop = "leave"` it leaves
+//! the ring before that. What it cannot start with it says in one sentence that names the way out,
+//! and exits non-zero; so it does when a part of it fails for good while it runs (a sync that
+//! failed, a directory that turns out to be a clone), because a node that does not keep its
+//! promises must not answer.
 //!
 //! The main thread runs HTTP and waits for signals; the node's own threads do the rest.
 
@@ -331,8 +332,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             stop.await;
         }
         if matches!(end, End::Signal(_)) {
+            let saved = saver.save_at_stop(&saves, &handle);
             tokio::select! {
-                () = saver.save_at_stop(&saves, &handle) => {}
+                ((), ()) = async { tokio::join!(saved, handle.await_replica()) } => {}
                 name = signals.next() => tracing::warn!(signal = name, "stopping immediately"),
             }
         }

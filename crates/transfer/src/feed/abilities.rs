@@ -2,7 +2,8 @@
 //!
 //! A replica drops a whole transaction that has a command which it does not know, and keeps
 //! reporting that its link is up. So what Redis 7.0 lacks is sent only on evidence: what the
-//! replica has said in its handshake, or that it has loaded a copy with such data.
+//! replica has said in its handshake, or that it has loaded a copy with such data. Its own port
+//! may show that it [lacks](Lacks) more.
 
 use bytes::Bytes;
 
@@ -10,10 +11,27 @@ use crate::error::{refuse, shown};
 use crate::rdb::Dialect;
 use crate::{Key, Kind, Piece, Result, Sink};
 
-/// What a replica understands beyond Redis 7.0.
+/// What a replica has shown that it does not have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lacks {
+    /// The commands of Redis 6.2.
+    pub redis_6_2: bool,
+    /// Those of Redis 7.0.
+    pub redis_7: bool,
+    /// Those of Redis 8.8.
+    pub redis_8_8: bool,
+    /// The JSON module.
+    pub json: bool,
+    /// Some of the 16 databases.
+    pub databases: bool,
+}
+
+/// What a replica understands beyond Redis 6.2.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Abilities {
     dialect: Dialect,
+    /// Streams with their counters, and function libraries.
+    has_redis_7: bool,
     field_expiry: Ability,
     /// Idempotent producers and released entries.
     new_streams: Ability,
@@ -45,12 +63,32 @@ impl Abilities {
         };
         Abilities {
             dialect,
+            has_redis_7: true,
             field_expiry,
             new_streams,
             has_modules: is_redis_8 && valkey_version.is_none(),
             has_multi_key_delete: true,
             is_valkey: valkey_version.is_some(),
         }
+    }
+
+    /// Takes away what the replica lacks.
+    ///
+    /// # Errors
+    /// It cannot follow with any data.
+    pub fn remove(&mut self, lacks: Lacks) -> Result<()> {
+        if lacks.redis_6_2 {
+            return refuse("the replica is older than Redis 6.2");
+        }
+        if lacks.databases {
+            return refuse("the replica needs `databases 16`");
+        }
+        self.has_redis_7 &= !lacks.redis_7;
+        self.has_modules &= !lacks.json;
+        if lacks.redis_8_8 {
+            self.new_streams = Ability::Absent;
+        }
+        Ok(())
     }
 
     /// The dialect of its RDB file.
@@ -117,6 +155,13 @@ impl Sink for Checked<'_> {
         if key.kind == Kind::ExpiringHash {
             self.abilities.check_field_expiry(key.database, &key.name)?;
         }
+        if key.kind == Kind::Stream && !self.abilities.has_redis_7 {
+            return refuse(format!(
+                "key {} of database {} is a stream, which needs Redis 7 as the replica",
+                shown(&key.name),
+                key.database
+            ));
+        }
         if key.kind == Kind::Json && !self.abilities.has_modules {
             return refuse(format!(
                 "key {} of database {} is a JSON document, which needs Redis 8 with its JSON \
@@ -152,6 +197,9 @@ impl Sink for Checked<'_> {
     }
 
     fn library(&mut self, text: Bytes) -> Result<()> {
+        if !self.abilities.has_redis_7 {
+            return refuse("a function library needs Redis 7 as the replica");
+        }
         if !self.abilities.is_valkey
             && let Err(why) = mds_exec::check_loads_in_redis(&text)
         {

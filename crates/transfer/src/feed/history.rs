@@ -10,12 +10,11 @@
 //!    witness: a process that has run since the link began, and so has not been set back.
 //! 2. It gets none if it has followed this cluster before a load replaced a database. Raft decides
 //!    that. A history has the last replacement only so that Raft gets it, also after an upgrade.
-
 //! 3. A node's offsets ascend over all its links, and are in its history before they are sent. So a
 //!    crash never looks like an older copy of the directory.
 //! 4. Any other ID gets a copy. `REPLICAOF NO ONE` draws such an ID, and is the user's consent.
 //! 5. A server without an ID may have restarted from an AOF. It gets a copy only if it is empty, or
-//!    if Raft has a link to its address, for which invariant 2 holds too.
+//!    if a link to its address has a witness. Invariant 2 holds for that link too.
 
 use bytes::{Buf, BufMut};
 use mds_types::{ClusterId, Epoch, NodeId};
@@ -76,6 +75,12 @@ impl Origin {
     }
 }
 
+/// Whether these first bytes of an RDB file have the ID of a link, so that a replica has saved it.
+pub fn names_link(head: &[u8]) -> bool {
+    let mut windows = head.windows(ID_PREFIX.len());
+    windows.any(|window| window == ID_PREFIX.as_bytes())
+}
+
 /// What tells the links of one node apart: the epoch and the random digits of their IDs.
 fn link_number(replication_id: &str) -> Option<u64> {
     u64::from_str_radix(replication_id.get(ID_PREFIX.len() + 16..)?, 16).ok()
@@ -99,6 +104,12 @@ pub enum Divergence {
          tell whether the cluster is still as recent"
     )]
     NoWitness,
+    /// It names no stream, so no node can tell whether the directories have been set back.
+    #[error(
+        "it has restarted from its AOF, and all nodes have restarted too, so nothing shows whether \
+         the cluster is still as recent"
+    )]
+    AllRestarted,
     /// It names no stream, and does not say that it is empty.
     #[error("it is not known to be empty, and this cluster has never had a replica at its address")]
     Unknown,

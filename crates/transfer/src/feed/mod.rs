@@ -39,9 +39,9 @@ use mds_types::Record;
 use mds_types::database::{DATABASE_COUNT, LIBRARIES, client_key, prefix};
 use mds_types::slot::partition_of;
 
-pub use self::abilities::Abilities;
 use self::abilities::Checked;
-pub use self::history::{Divergence, Followed, History, Origin};
+pub use self::abilities::{Abilities, Lacks};
+pub use self::history::{Divergence, Followed, History, Origin, names_link};
 use self::keys::{ChangedKeys, database_of_key};
 pub use self::model::Model;
 pub use self::progress::{Progress, SILENCE_MS_MAX};

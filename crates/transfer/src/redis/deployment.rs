@@ -197,11 +197,9 @@ impl Candidate {
             (None, Some((8.., _))) if !self.has_json => Some(MODULES.to_owned()),
             (None, Some((8.., _))) => (!self.has_search).then(|| "search indexes".to_owned()),
             (Some(_), _) | (_, Some((7, _))) => Some(format!("hash fields that expire, {MODULES}")),
-            (_, Some((6, 2..))) => {
-                return "should be upgraded to Redis 7 before it follows this cluster as a \
-                        replica: with a stream or a function library here, it loses its own data"
-                    .to_owned();
-            }
+            (_, Some((6, 2..))) => Some(format!(
+                "streams, function libraries, hash fields that expire, {MODULES}"
+            )),
             (_, Some(_)) => return format!("{CANNOT}: upgrade it to Redis 7 first"),
             (_, None) => return "reports no version; a replica should have Redis 7".to_owned(),
         };
@@ -225,7 +223,13 @@ mod tests {
     fn the_way_back_depends_on_the_version_the_modules_and_the_databases() {
         for (redis, valkey, has_modules, databases, ending) in [
             ("6.0.16", "", false, 16, "upgrade it to Redis 7 first"),
-            ("6.2.6", "", false, 16, "it loses its own data"),
+            (
+                "6.2.6",
+                "",
+                false,
+                16,
+                "libraries, hash fields that expire, JSON documents or search indexes",
+            ),
             (
                 "7.4.0",
                 "",

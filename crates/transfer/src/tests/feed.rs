@@ -455,7 +455,14 @@ fn what_a_replica_may_not_know_ends_its_link_with_the_name_of_the_key() {
     let producer = "XADD x IDMP producer 1 * f v";
     let redis_7 = Abilities::of(None, false);
     let redis_8 = Abilities::of(None, true);
+    let lacks = crate::feed::Lacks {
+        redis_7: true,
+        ..Default::default()
+    };
+    let mut redis_6 = redis_7;
+    redis_6.remove(lacks).unwrap();
     for (abilities, command, refused_key, gets_a_copy) in [
+        (redis_6, "XADD x * f v", "`x`", false),
         (redis_7, field_expiry, "`h`", false),
         (Abilities::of(Some(8), false), field_expiry, "`h`", false),
         (Abilities::of(Some(9), false), producer, "`x`", false),
