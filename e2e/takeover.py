@@ -3,8 +3,9 @@
 
     python3 e2e/takeover.py target/release/mydatastore "$(which redis-server)"
 
-After a fenced cut-over the node serves. After a rehearsal or an abort, Redis may have newer data, so it refuses to
-start. In no case does it replace Redis' RDB file without a request.
+After a fenced cut-over the node serves, and Redis stays fenced across a restart. After a rehearsal or an abort, or if
+Redis has come back, that may have newer data, so the node refuses to start. In no case does it replace Redis' RDB file
+without a request.
 """
 
 from __future__ import annotations
@@ -16,12 +17,22 @@ import sys
 import tempfile
 from pathlib import Path
 
-from harness import PATIENCE_S, Node, wait
+from harness import PATIENCE_S, Node, ReplyError, wait
 from redis_server import RedisServer
 
 REDIS_PORT = 16_448
 NODE_PORT = 16_449
 USAGE_ERROR = 2
+
+
+class ConfiguredRedis(RedisServer):
+    """It has a configuration file."""
+
+    def command(self) -> list[str]:
+        file = self.directory / "redis.conf"
+        file.touch()
+        program, *options = super().command()
+        return [program, str(file), *options]
 
 
 def check(holds: bool, what: str) -> None:
@@ -75,9 +86,24 @@ def abort(node: Node, redis: RedisServer) -> None:
     stays_in_production(node, redis)
 
 
+def comes_back(node: Node, redis: RedisServer) -> None:
+    follow(node, redis, ["finish", redis.url])
+    node.shut_down()
+    redis.shut_down()
+    redis.start()
+    with contextlib.suppress(ReplyError):
+        redis.client.call("SET", "late", 1)
+    check(redis.client.call("EXISTS", "late") == 0, "the fence outlasts a restart")
+    redis.client.call("CONFIG", "SET", "min-replicas-to-write", 0)
+    node.start()
+    node.await_write()
+    stays_in_production(node, redis)
+
+
 def start_both(binary: Path, redis_server: str, stack: contextlib.ExitStack) -> tuple[Node, RedisServer]:
     home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    redis = RedisServer(redis_server, REDIS_PORT, ["--save", "3600 1", "--repl-diskless-sync-delay", "0"], stack)
+    options = ["--save", "3600", "1", "--repl-diskless-sync-delay", "0"]
+    redis = ConfiguredRedis(redis_server, REDIS_PORT, options, stack)
     redis.start()
     redis.client.call("SET", "early", 1)
     (home / str(NODE_PORT)).symlink_to(redis.directory)
@@ -91,7 +117,7 @@ def main() -> None:
     parser.add_argument("binary", type=Path)
     parser.add_argument("redis_server")
     options = parser.parse_args()
-    for scenario in (cut_over, rehearsal, abort):
+    for scenario in (cut_over, rehearsal, abort, comes_back):
         with contextlib.ExitStack() as stack:
             scenario(*start_both(options.binary.resolve(), options.redis_server, stack))
         print(f"ok: {scenario.__name__}")

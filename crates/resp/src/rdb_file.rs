@@ -24,6 +24,8 @@ pub struct Saves {
     /// The Unix time in seconds at which the last file was complete or, as in Redis, of the node's
     /// start.
     pub last_s: u64,
+    /// The seconds after which the node writes the file again by itself, if it does.
+    pub every_s: Option<u64>,
     /// What `SHUTDOWN` has asked for.
     pub at_stop: SaveAtStop,
 }

@@ -79,6 +79,9 @@ pub struct ExportArgs {
     /// Without a snapshot, leave out a long value that changes too fast to be read whole
     #[arg(long)]
     skip_changing: bool,
+    /// Export the databases although the Cluster port has keys too, which are left out
+    #[arg(long, conflicts_with = "only")]
+    skip_cluster_keys: bool,
     /// Do not create the search indexes on the server
     #[arg(long)]
     skip_indexes: bool,
@@ -107,7 +110,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failure> {
     let write = |snapshot: &Snapshot<'_>| {
         let mut export = Export {
             records: snapshot.records,
-            keyspaces: keyspaces(snapshot, only)?,
+            keyspaces: keyspaces(snapshot, only, args.skip_cluster_keys)?,
             skips_changing: args.skip_changing,
             clock: &|| snapshot.now_ms(),
         };
@@ -172,7 +175,11 @@ pub fn export(args: &ExportArgs) -> Result<(), Failure> {
 
 /// The keyspaces to export, each with its database in the target. Without a choice, these are the
 /// databases that have keys or indexes, or else the keys of the Cluster port.
-fn keyspaces(snapshot: &Snapshot<'_>, only: Option<Option<u8>>) -> Result<Vec<(Option<u8>, u64)>> {
+fn keyspaces(
+    snapshot: &Snapshot<'_>,
+    only: Option<Option<u8>>,
+    skips_cluster_keys: bool,
+) -> Result<Vec<(Option<u8>, u64)>> {
     let (records, now_ms) = (snapshot.records, snapshot.now_ms());
     check_open(&snapshot.closed, |it| only.is_none_or(|only| only == it))?;
     if let Some(only) = only {
@@ -184,12 +191,17 @@ fn keyspaces(snapshot: &Snapshot<'_>, only: Option<Option<u8>>) -> Result<Vec<(O
             chosen.push((keyspace, database));
         }
     }
+    if skips_cluster_keys {
+        return Ok(chosen);
+    }
     if chosen.is_empty() {
         return Ok(vec![(None, 0)]);
     }
     if has_keys(records, None, now_ms)? {
-        output::note(
-            "the Cluster port has keys too, which are not included: export them with --db cluster",
+        return mds_transfer::refuse(
+            "both the databases and the Cluster port have keys, and one export cannot hold both. \
+             Make one with --skip-cluster-keys and one with --db cluster, or use `mydatastore \
+             backup`",
         );
     }
     Ok(chosen)

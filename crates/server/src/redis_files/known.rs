@@ -6,8 +6,9 @@
 //!    replaces only an AOF that it has loaded.
 //! 2. It accepts only the RDB file that it has loaded, or that lay beside the AOF that it has
 //!    loaded. No import proves that Redis takes no later write.
-//! 3. Files may have data that it lacks if it has started beside their Redis, until the user
-//!    chooses its data; or if it has not seen them while it ran, unless a Redis used them then.
+//! 3. Any other file of Redis may have data that it lacks, and seeing the file changes nothing.
+//!    The exceptions are the files of its replica, and of the one process of Redis that ran when
+//!    the user chose the node's data.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,21 +16,38 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Fingerprint(pub(super) String);
 
+/// One run of a Redis. The default stands for one whose process is hidden.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Process {
+    pub(super) start_ticks: u64,
+    pub(super) id: i32,
+}
+
+/// Who has written an RDB file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Author {
+    /// A Redis that took writes of its own, as far as is known.
+    #[default]
+    Master,
+    /// A Redis that followed a cluster.
+    Replica,
+    /// A node, or `export`.
+    Export,
+}
+
 /// The files at one instant.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Present {
     pub(super) rdb: Option<Fingerprint>,
+    pub(super) author: Author,
     pub(super) aof: Option<Fingerprint>,
-    /// Whether their Redis runs.
-    pub(super) is_in_use: bool,
+    /// Their Redis, if it runs.
+    pub(super) server: Option<Process>,
 }
 
 /// What a node has recorded about the files.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Known {
-    /// It has started beside their Redis, and the user has not chosen its data since.
-    is_on_trial: bool,
-
     /// The present RDB file if it has written that, and the one that is about to replace it.
     written: Vec<Fingerprint>,
     accepted: Option<Fingerprint>,
@@ -37,9 +55,13 @@ pub(crate) struct Known {
     /// Whether it has ever accepted or written a file.
     has_owned: bool,
 
-    /// The files when it last looked, and whether their Redis ran then.
-    seen: Vec<Fingerprint>,
-    was_in_use: bool,
+    /// The last files that had no data which it lacks.
+    harmless_rdb: Option<Fingerprint>,
+    harmless_aof: Option<Fingerprint>,
+    /// The Redis whose data the user has given up, for as long as that runs.
+    overruled: Option<Process>,
+    /// Whether a replica of this cluster may have used the files when it last looked.
+    may_have_replica: bool,
 }
 
 impl Known {
@@ -48,37 +70,49 @@ impl Known {
         self.accepted.clone_from(&loaded.rdb);
         self.accepted_aof.clone_from(&loaded.aof);
         self.has_owned = true;
-        self.ignore(present);
+        self.ignore(loaded);
+        self.overruled = None;
+        self.see(present);
     }
 
     /// The user wants the node's data, by an option or a cut-over. The files stay as they are.
     pub(crate) fn ignore(&mut self, present: &Present) {
-        self.is_on_trial = false;
+        self.harmless_rdb.clone_from(&present.rdb);
+        self.harmless_aof.clone_from(&present.aof);
+        self.overruled = present.server;
         self.see(present);
     }
 
     /// The node has no data, and leaves the files to their running Redis.
-    pub(crate) fn begin_trial(&mut self, present: &Present) {
-        self.is_on_trial = true;
-        self.see(present);
+    pub(crate) fn leave_to_redis(&mut self, _: &Present) {
+        *self = Known::default();
     }
 
-    pub(super) fn is_on_trial(&self) -> bool {
-        self.is_on_trial
-    }
-
+    /// The node runs, and looks at the files.
     pub(crate) fn see(&mut self, present: &Present) {
-        self.seen = present.rdb.iter().chain(&present.aof).cloned().collect();
-        self.was_in_use = present.is_in_use;
+        if self.knows_rdb(present) || present.author == Author::Export {
+            self.harmless_rdb.clone_from(&present.rdb);
+        }
+        if self.knows_aof(present) {
+            self.harmless_aof.clone_from(&present.aof);
+        }
+        self.overruled.take_if(|old| present.server != Some(*old));
         self.accepted
             .take_if(|old| present.rdb.as_ref() != Some(old));
-
         self.written.retain(|old| present.rdb.as_ref() == Some(old));
+    }
+
+    /// As [`Known::see`]. A replica may write the files even if its process is hidden.
+    pub(super) fn see_with_replica(&mut self, present: &Present, has_had_replica: bool) {
+        let has_other_rdb = present.rdb.is_some() && !self.owns(present);
+        self.may_have_replica |= has_had_replica && (present.server.is_some() || has_other_rdb);
+        self.see(present);
+        self.may_have_replica &= present.server.is_some() || has_other_rdb;
     }
 
     /// The node is about to replace the present RDB file with this one.
     pub(super) fn add_written(&mut self, present: &Present, new: Fingerprint) {
-        self.ignore(present);
+        self.see(present);
         self.written.push(new);
         self.has_owned = true;
     }
@@ -106,12 +140,27 @@ impl Known {
         }
     }
 
-    /// Whether this one of the present files may have data that the node lacks.
-    pub(super) fn is_unexpected(&self, present: &Present, file: Option<&Fingerprint>) -> bool {
-        let is_known =
-            |file| self.was_in_use || self.seen.contains(file) || self.written.contains(file);
-        let lacks_data = |file| self.is_on_trial || !is_known(file);
-        !present.is_in_use && file.is_some_and(lacks_data)
+    /// Whether the last Redis that has used the files is one whose data the user has given up.
+    pub(super) fn is_overruled(&self, present: &Present) -> bool {
+        self.overruled
+            .is_some_and(|old| present.server.is_none_or(|server| server == old))
+    }
+
+    /// Whether the RDB file has no data that the node lacks.
+    pub(super) fn knows_rdb(&self, present: &Present) -> bool {
+        present.rdb.is_none()
+            || present.rdb == self.harmless_rdb
+            || self.has_written(present)
+            || self.is_overruled(present)
+            || self.may_have_replica && present.author != Author::Master
+    }
+
+    /// The same for the AOF, which does not show whether a replica has written it.
+    pub(super) fn knows_aof(&self, present: &Present) -> bool {
+        present.aof.is_none()
+            || present.aof == self.harmless_aof
+            || self.is_overruled(present)
+            || self.may_have_replica
     }
 }
 
@@ -127,7 +176,21 @@ mod tests {
     }
 
     fn is_refused(known: &Known, present: &Present) -> bool {
-        known.is_unexpected(present, present.rdb.as_ref())
+        !known.knows_rdb(present) || !known.knows_aof(present)
+    }
+
+    fn by(author: Author, content: &str) -> Present {
+        Present {
+            author,
+            ..rdb(content)
+        }
+    }
+
+    fn in_use(id: i32, content: &str) -> Present {
+        Present {
+            server: Some(Process { id, start_ticks: 1 }),
+            ..rdb(content)
+        }
     }
 
     #[test]
@@ -155,31 +218,50 @@ mod tests {
     fn the_file_of_a_replica_or_an_export_is_neither_refused_nor_overwritten() {
         let mut known = Known::default();
         known.accept(&rdb("loaded"), &rdb("loaded"));
-        known.see(&rdb("export"));
-        assert!(!is_refused(&known, &rdb("export")) && !known.owns(&rdb("export")));
-        known.see(&Present {
-            is_in_use: true,
-            ..rdb("copy")
-        });
-        assert!(!is_refused(&known, &rdb("later")) && !known.owns(&rdb("later")));
+        let export = by(Author::Export, "export");
+        known.see(&export);
+        assert!(!is_refused(&known, &export) && !known.owns(&export));
+        let has_had_replica = true;
+        known.see_with_replica(&by(Author::Export, "copy"), has_had_replica);
+        let later = by(Author::Replica, "later");
+        assert!(!is_refused(&known, &later) && !known.owns(&later));
+        assert!(is_refused(&known, &rdb("promoted")));
     }
 
     #[test]
     fn a_node_takes_the_place_of_a_running_redis_only_after_a_cut_over() {
-        let in_use = Present {
-            is_in_use: true,
-            ..rdb("early")
-        };
         for is_cut_over in [false, true] {
             let mut known = Known::default();
-            known.begin_trial(&in_use);
+            known.leave_to_redis(&in_use(1, "early"));
             if is_cut_over {
-                known.ignore(&in_use);
+                known.ignore(&in_use(1, "early"));
             }
-            assert!(!is_refused(&known, &in_use) && !known.owns(&in_use));
+            known.see(&in_use(1, "early"));
+            assert!(!known.owns(&in_use(1, "early")));
             assert_eq!(is_refused(&known, &rdb("last")), !is_cut_over);
             known.see(&rdb("last"));
+            assert_eq!(is_refused(&known, &rdb("last")), !is_cut_over);
             assert!(!known.owns(&rdb("last")));
+        }
+    }
+
+    #[test]
+    fn a_redis_that_has_come_back_has_data_that_the_node_lacks() {
+        let mut after_load = Known::default();
+        after_load.accept(&rdb("early"), &rdb("early"));
+        let mut after_cut_over = Known::default();
+        after_cut_over.ignore(&in_use(1, "early"));
+        for mut known in [after_load, after_cut_over] {
+            known.see(&in_use(2, "early"));
+            assert!(!is_refused(&known, &rdb("early")));
+            let with_aof = Present {
+                aof: Some(Fingerprint("grown".to_owned())),
+                ..rdb("early")
+            };
+            for changed in [rdb("later"), with_aof] {
+                known.see(&changed);
+                assert!(is_refused(&known, &changed));
+            }
         }
     }
 

@@ -8,21 +8,23 @@ pub(crate) mod records;
 pub(crate) mod save;
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
-
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use mds_disk::atomic_file;
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::known::{Fingerprint, Present};
+use self::known::{Author, Fingerprint, Present, Process};
 
 const USUAL_RDB: &str = "dump.rdb";
 
 /// A fingerprint covers so many bytes at each end of an RDB file.
 const FINGERPRINT_BYTES: u64 = 4096;
+
+/// The replication ID is within so many bytes at the start of an RDB file.
+const HEAD_BYTES: u64 = 256;
 
 /// This file lies beside Redis' files once a node has newer data than they have.
 const SUPERSEDED_FILE: &str = "superseded-by-mydatastore";
@@ -105,32 +107,48 @@ impl RedisFiles {
         self.dir.join(&self.appenddirname).join(name)
     }
 
+    /// The AOF before Redis 7.
+    fn single_aof(&self) -> PathBuf {
+        self.dir.join(&self.appendfilename)
+    }
+
     /// The directory of the AOF, or else its single file.
     fn whole_aof(&self) -> PathBuf {
         let dir = self.dir.join(&self.appenddirname);
-        if dir.exists() {
-            dir
-        } else {
-            self.dir.join(&self.appendfilename)
-        }
+        if dir.exists() { dir } else { self.single_aof() }
     }
 
-    /// The manifest of Redis 7, or else the single file of earlier versions. With it comes the
-    /// time of the AOF's last change.
-    fn aof(&self) -> io::Result<Option<(PathBuf, SystemTime)>> {
-        let aof_dir = self.dir.join(&self.appenddirname);
+    /// The manifest of Redis 7, followed by the files that it names. Others may lie beside them.
+    fn files_of_manifest(&self) -> io::Result<Vec<PathBuf>> {
         let manifest = self.manifest();
-        if self.is_aof_a_link() {
+        // The load says what is wrong with a manifest.
+        let names = mds_transfer::aof::files_of_manifest(&fs::read(&manifest)?).unwrap_or_default();
+        let mut files = vec![manifest.clone()];
+        files.extend(names.iter().map(|name| manifest.with_file_name(name)));
+        Ok(files)
+    }
+
+    /// The manifest of Redis 7 with its files, or else the single file of earlier versions.
+    fn aof_files(&self) -> io::Result<Vec<PathBuf>> {
+        if self.manifest().try_exists()? {
+            return self.files_of_manifest();
+        }
+        let single = self.single_aof();
+        Ok(Vec::from_iter(single.try_exists()?.then_some(single)))
+    }
+
+    /// The first of those files, with the time of the AOF's last change. An AOF that a node has
+    /// saved counts only without the RDB file, as in a copy of the AOF alone.
+    fn aof(&self) -> io::Result<Option<(PathBuf, SystemTime)>> {
+        if self.is_aof_a_link() && self.rdb().exists() {
             return Ok(None);
         }
-        let Some(mut latest) = modified(&manifest)? else {
-            let single = self.dir.join(&self.appendfilename);
-            return Ok(modified(&single)?.map(|time| (single, time)));
-        };
-        for entry in fs::read_dir(&aof_dir)? {
-            latest = modified(&entry?.path())?.map_or(latest, |time| time.max(latest));
+        let files = self.aof_files()?;
+        let mut latest = None;
+        for file in &files {
+            latest = latest.max(modified(file)?);
         }
-        Ok(Some((manifest, latest)))
+        Ok(files.into_iter().next().zip(latest))
     }
 
     /// Whether the directory has an RDB file or an AOF.
@@ -138,18 +156,24 @@ impl RedisFiles {
         self.rdb().exists() || matches!(self.aof(), Ok(Some(_)))
     }
 
-    /// Whether their Redis still runs. Where no Redis is visible, as in a container, the port of
-    /// its configuration decides.
+    /// Whether their Redis still runs.
     pub(crate) fn are_in_use(&self) -> bool {
-        let Ok(dir) = fs::metadata(&self.dir) else {
-            return false;
-        };
+        self.server().is_some()
+    }
+
+    /// The Redis that has begun to use the directory last. Where no Redis is visible, as in a
+    /// container, the port of its configuration decides.
+    fn server(&self) -> Option<Process> {
+        let dir = fs::metadata(&self.dir).ok()?;
         let servers = redis_servers();
-        let uses_them = |server: &Server| match server {
-            Server::InDir { device, inode } => (*device, *inode) == (dir.dev(), dir.ino()),
-            Server::OfUser(user) => *user == dir.uid(),
-        };
-        servers.iter().any(uses_them) || servers.is_empty() && self.is_port_taken
+        if servers.is_empty() {
+            return self.is_port_taken.then(Process::default);
+        }
+        let using = servers.into_iter().filter(|(_, server)| match *server {
+            Server::InDir { device, inode } => (device, inode) == (dir.dev(), dir.ino()),
+            Server::OfUser(user) => user == dir.uid(),
+        });
+        using.map(|(process, _)| process).max()
     }
 
     /// Servers that share a directory have RDB files with different names.
@@ -172,8 +196,9 @@ impl RedisFiles {
         };
         Present {
             rdb: rdb.unwrap_or_else(unreadable),
+            author: author_of(&self.rdb()).unwrap_or_default(),
             aof,
-            is_in_use: self.are_in_use(),
+            server: self.server(),
         }
     }
 
@@ -185,19 +210,13 @@ impl RedisFiles {
     }
 
     fn aof_fingerprint(&self) -> io::Result<Option<Fingerprint>> {
-        let Some((path, _)) = self.aof()? else {
-            return Ok(None);
-        };
-        let mut bytes = fs::metadata(&path)?.len();
-        // The directory may also have the AOF of another Redis.
-        for entry in fs::read_dir(self.whole_aof()).into_iter().flatten() {
-            let entry = entry?;
-            let name = entry.file_name();
-            if name.to_string_lossy().starts_with(&self.appendfilename) {
-                bytes += entry.metadata()?.len();
-            }
+        let files = self.aof_files()?;
+        let mut bytes = 0;
+        for file in files.iter().filter(|file| file.exists()) {
+            bytes += fs::metadata(file)?.len();
         }
-        Ok(Some(Fingerprint(format!("aof {bytes}"))))
+        let is_of_redis = !files.is_empty() && !self.is_aof_a_link();
+        Ok(is_of_redis.then(|| Fingerprint(format!("aof {bytes}"))))
     }
 
     /// The file of a stopped Redis that only `--dir` keeps a node from finding.
@@ -285,6 +304,18 @@ fn is_export(path: &Path) -> io::Result<bool> {
     mds_transfer::rdb::is_export(File::open(path)?)
 }
 
+fn author_of(rdb: &Path) -> io::Result<Author> {
+    let mut head = Vec::new();
+    File::open(rdb)?.take(HEAD_BYTES).read_to_end(&mut head)?;
+    Ok(if mds_transfer::rdb::is_export(&head[..])? {
+        Author::Export
+    } else if mds_transfer::feed::names_link(&head) {
+        Author::Replica
+    } else {
+        Author::Master
+    })
+}
+
 /// An RDB file has its time at the start, and its checksum at the end.
 fn fingerprint_of(rdb: &File) -> io::Result<Fingerprint> {
     let length = rdb.metadata()?.len();
@@ -305,29 +336,36 @@ enum Server {
     OfUser(u32),
 }
 
+/// Without the processes that they fork to save.
 #[cfg(target_os = "linux")]
-fn redis_servers() -> Vec<Server> {
+fn redis_servers() -> Vec<(Process, Server)> {
     let is_redis = |name: &str| matches!(name, "redis-server" | "valkey-server");
     let processes = procfs::process::all_processes().into_iter().flatten();
-    let servers = processes.flatten().filter(|process| {
-        let stat = process.stat();
-        stat.is_ok_and(|stat| is_redis(&stat.comm) && stat.state != 'Z')
-    });
-    let described =
-        servers.filter_map(
-            |process| match fs::metadata(format!("/proc/{}/cwd", process.pid)) {
-                Ok(dir) => Some(Server::InDir {
-                    device: dir.dev(),
-                    inode: dir.ino(),
-                }),
-                Err(_) => Some(Server::OfUser(process.status().ok()?.euid)),
+    let all = Vec::from_iter(processes.flatten().filter_map(|process| {
+        let stat = process.stat().ok()?;
+        (is_redis(&stat.comm) && stat.state != 'Z').then_some((process, stat))
+    }));
+    let is_redis_id = |id| all.iter().any(|(process, _)| process.pid == id);
+    let servers = all.iter().filter(|(_, stat)| !is_redis_id(stat.ppid));
+    let described = servers.filter_map(|(process, stat)| {
+        let server = match fs::metadata(format!("/proc/{}/cwd", process.pid)) {
+            Ok(dir) => Server::InDir {
+                device: dir.dev(),
+                inode: dir.ino(),
             },
-        );
+            Err(_) => Server::OfUser(process.status().ok()?.euid),
+        };
+        let process = Process {
+            start_ticks: stat.starttime,
+            id: process.pid,
+        };
+        Some((process, server))
+    });
     described.collect()
 }
 
 #[cfg(not(target_os = "linux"))]
-fn redis_servers() -> Vec<Server> {
+fn redis_servers() -> Vec<(Process, Server)> {
     Vec::new()
 }
 
@@ -342,7 +380,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("appendonlydir")).unwrap();
         for (seconds, name) in (1..).zip(names) {
-            let file = File::create(dir.path().join(name)).unwrap();
+            let mut file = File::create(dir.path().join(name)).unwrap();
+            io::Write::write_all(&mut file, b"file appendonly.aof.1.incr.aof seq 1 type i\n")
+                .unwrap();
             let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
             file.set_modified(time).unwrap();
         }

@@ -72,9 +72,10 @@ impl Records<'_> {
         self.known().is_some()
     }
 
-    /// Whether the node will not start beside the files once their Redis has stopped.
-    pub(crate) fn is_on_trial(self) -> bool {
-        self.known().is_some_and(|known| known.is_on_trial())
+    /// Whether a Redis uses the files, and the node will not start beside what that writes.
+    pub(crate) fn is_beside_rival(self, files: &RedisFiles) -> bool {
+        let present = files.present();
+        present.server.is_some() && !self.known().unwrap_or_default().is_overruled(&present)
     }
 
     /// Changes the record of the files, or begins one.
@@ -97,19 +98,13 @@ impl Records<'_> {
         }
     }
 
-    /// Records the files as they are while the node runs. A Redis replica may write them even if
-    /// its process is hidden.
+    /// Records the files as they are while the node runs.
     pub(super) fn see(self, files: &RedisFiles, has_had_replica: bool) {
         if !self.knows_files() {
             return;
         }
         self.note(files, |known, present| {
-            let may_be_of_replica =
-                has_had_replica && present.rdb.is_some() && !known.owns(present);
-            known.see(&Present {
-                is_in_use: present.is_in_use || may_be_of_replica,
-                ..present.clone()
-            });
+            known.see_with_replica(present, has_had_replica);
         });
     }
 
@@ -123,7 +118,7 @@ impl Records<'_> {
     pub(super) fn owns_files(self, files: &RedisFiles) -> bool {
         let known = self.known().unwrap_or_default();
         let present = files.present();
-        !known.are_foreign(&present) && (!files.loads_manifest() || known.owns_aof(&present))
+        !known.are_foreign(&present) && (!files.loads_aof() || known.owns_aof(&present))
     }
 
     /// Whether the node has neither loaded nor written the files.
@@ -132,19 +127,19 @@ impl Records<'_> {
         known.are_foreign(&files.present())
     }
 
-    /// The files that may have data which the node lacks.
+    /// The files of a stopped Redis that may have data which the node lacks.
     pub(crate) fn unexpected(self, files: &RedisFiles) -> Vec<PathBuf> {
         let Some(known) = self.known() else {
             return Vec::new();
         };
         let present = files.present();
         let all = [
-            (&present.rdb, files.rdb()),
-            (&present.aof, files.whole_aof()),
+            (known.knows_rdb(&present), files.rdb()),
+            (known.knows_aof(&present), files.whole_aof()),
         ];
         let changed = all
             .into_iter()
-            .filter(|(file, _)| known.is_unexpected(&present, file.as_ref()));
+            .filter(|(is_known, _)| !is_known && present.server.is_none());
         changed.map(|(_, path)| path).collect()
     }
 

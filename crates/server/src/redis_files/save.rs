@@ -4,7 +4,8 @@
 //! **Invariants**
 //!
 //! 1. The file is replaced atomically, by one snapshot of all databases. `LASTSAVE` moves after
-//!    that, and at no other time.
+//!    that, and at no other time. If the Cluster port has keys, the save counts as failed, but the
+//!    file is written, because an older one would lack more.
 //! 2. A save stops before it has taken half of the free space above the disk reserve.
 //! 3. A file that this node has not written gets another name first, and is never deleted. That of
 //!    a running Redis stays as it is.
@@ -72,12 +73,23 @@ impl Saver {
             has_old_aof,
         );
         shown.saves().last_s = mds_runtime::now().wall_us / 1_000_000;
-        Saver {
+        let saver = Saver {
             files,
             data_dir,
             stale_warning: Arc::new(Once::new()),
             shown,
-        }
+        };
+        saver.show_schedule();
+        saver
+    }
+
+    /// For `CONFIG GET save`. A node without data is about to load the file.
+    fn show_schedule(&self) {
+        let is_followed = self.files.rdb().exists()
+            && !self.files.are_in_use()
+            && (self.records().has_had_no_data() || self.records().owns_files(&self.files));
+        let every = self.files.save_every.filter(|_| is_followed);
+        self.shown.saves().every_s = every.map(|every| every.as_secs());
     }
 
     /// Runs until the node stops.
@@ -156,6 +168,7 @@ impl Saver {
     fn see_files(&self, handle: &NodeHandle) {
         let has_had_replica = handle.view().redis_replicas.has_any();
         self.records().see(&self.files, has_had_replica);
+        self.show_schedule();
     }
 
     /// After `SHUTDOWN NOSAVE`, a new file is one that Redis would load at its next start.
@@ -178,7 +191,7 @@ impl Saver {
 
     /// Whether Redis would come back with an AOF that only a save [replaces](super::aof_link).
     fn keeps_aof(&self, handle: &NodeHandle) -> bool {
-        self.files.loads_manifest() && self.may_replace_files(handle)
+        self.files.loads_aof() && self.may_replace_files(handle)
     }
 
     fn may_replace_files(&self, handle: &NodeHandle) -> bool {
@@ -221,10 +234,13 @@ impl Saver {
         let mut saved = self.check(reserve_bytes);
         if saved.is_ok() {
             self.shown.saves().is_running = true;
-            if let Some(call) = call.take_if(|call| call.in_background) {
+            let whole = rdb::check_file_is_whole(app.clone()).await;
+            let whole = whole.map_err(|error| error.to_string());
+            if let Some(call) = call.take_if(|call| call.in_background && whole.is_ok()) {
                 let _ = call.outcome.send(Ok(()));
             }
-            saved = write(app.clone(), self.clone(), reserve_bytes).await;
+            let written = write(app.clone(), self.clone(), reserve_bytes).await;
+            saved = written.and(whole);
             self.see_files(handle);
         }
         let saved = saved.map_err(|why| format!("cannot write {}: {why}", path.display()));
@@ -272,7 +288,7 @@ async fn write(app: Arc<App>, saver: Saver, reserve_bytes: u64) -> Result<(), St
             let present = saver.files.present();
             let known = saver.records().known().unwrap_or_default();
             if present.rdb.is_some() && !known.has_written(&present) {
-                keep_under_another_name(&path)?;
+                keep_under_another_name(&path, reserve_bytes)?;
             }
             let new = fingerprint_of(&file)?;
             let noted = saver
@@ -280,12 +296,9 @@ async fn write(app: Arc<App>, saver: Saver, reserve_bytes: u64) -> Result<(), St
                 .update(|known| known.add_written(&present, new));
             noted.map_err(mds_transfer::Error::Unavailable)
         })?;
-        saver.files.link_aof_to_rdb().map_err(|error| {
-            let manifest = saver.files.manifest();
-            let why = format!(
-                "{} still has the old data of Redis: {error}",
-                manifest.display()
-            );
+        saver.files.link_aof_to_rdb(reserve_bytes).map_err(|error| {
+            let aof = saver.files.whole_aof();
+            let why = format!("{} still has the old data of Redis: {error}", aof.display());
             mds_transfer::Error::Unavailable(why)
         })
     });
@@ -303,23 +316,43 @@ pub(super) fn copy_access(old: &Path, new: &File) -> io::Result<()> {
     new.set_permissions(old.permissions())
 }
 
-fn keep_under_another_name(path: &Path) -> io::Result<()> {
+fn keep_under_another_name(path: &Path, reserve_bytes: u64) -> io::Result<()> {
     let extension = if is_export(path)? {
         EXTENSION_OF_EXPORT
     } else {
         EXTENSION_OF_REDIS
     };
-    let kept = free_name(path, extension)?;
-    // With a link, the old name has a file at all times. Not all file systems have links.
-    fs::hard_link(path, &kept).or_else(|_| fs::rename(path, &kept))
+    link_or_copy(path, &free_name(path, extension)?, reserve_bytes)
 }
 
-/// Gives a file a second name.
-pub(super) fn keep_as(path: &Path, extension: &str) -> io::Result<()> {
-    fs::hard_link(path, free_name(path, extension)?)
+/// Gives a file a second name, atomically and durably. Not all file systems have links, and no link
+/// leads to another file system.
+pub(super) fn link_or_copy(from: &Path, to: &Path, reserve_bytes: u64) -> io::Result<()> {
+    let link = to.with_added_extension(EXTENSION_WHILE_WRITTEN);
+    // A crash may have left it.
+    let _ = fs::remove_file(&link);
+    if fs::hard_link(from, &link).is_ok() {
+        fs::rename(&link, to)?;
+        return atomic_file::sync_parent(to);
+    }
+    copy(from, to, from, reserve_bytes)
 }
 
-fn free_name(path: &Path, extension: &str) -> io::Result<PathBuf> {
+/// Copies a file atomically. The copy gets the owner and the mode of `model`.
+pub(super) fn copy(from: &Path, to: &Path, model: &Path, reserve_bytes: u64) -> io::Result<()> {
+    atomic_file::create(to, EXTENSION_WHILE_WRITTEN, |file| {
+        copy_access(model, &file)?;
+        let mut bounded = BoundedFile {
+            file,
+            dir: to.with_file_name(".").into(),
+            reserve_bytes,
+            written_bytes: 0,
+        };
+        io::copy(&mut File::open(from)?, &mut bounded).map(drop)
+    })
+}
+
+pub(super) fn free_name(path: &Path, extension: &str) -> io::Result<PathBuf> {
     let first = path.with_added_extension(extension);
     let further = (2..=KEPT_FILES_MAX).map(|number| first.with_added_extension(number.to_string()));
     let mut names = std::iter::once(first.clone()).chain(further);

@@ -182,6 +182,7 @@ impl FirstLoad {
         }
         let unexpected = records.unexpected(&self.files);
         if unexpected.is_empty() {
+            records.note(&self.files, Known::see);
             return Ok(());
         }
         let names = Vec::from_iter(unexpected.iter().map(|path| path.display().to_string()));
@@ -258,9 +259,9 @@ impl FirstLoad {
             && (handle.view().members.len() == 1 || cluster_has_keys(routes).await == Ok(false));
 
         let change = match self.choice {
-            Choice::Auto if is_beside_redis && handle.view().load.is_none() => Known::begin_trial,
-            Choice::Ignore => Known::ignore,
-            Choice::Auto | Choice::Load => Known::see,
+            Choice::Auto | Choice::Load if handle.view().load.is_some() => Known::see,
+            Choice::Auto if is_beside_redis => Known::leave_to_redis,
+            Choice::Auto | Choice::Load | Choice::Ignore => Known::ignore,
         };
         self.records().note(&self.files, change);
 
@@ -342,11 +343,11 @@ impl FirstLoad {
     }
 
     fn on_import_end(&self, note: &str) {
-        if !self.records().is_on_trial() {
-            return;
-        }
         if Note::is_fenced_cut_over(note) {
             return self.records().note(&self.files, Known::ignore);
+        }
+        if !self.records().is_beside_rival(&self.files) {
+            return;
         }
         tracing::warn!(
             "Redis may get newer data than this import. Once it has stopped, this node starts \

@@ -52,7 +52,9 @@ fn an_aof_is_loaded_once_and_not_again_after_the_loss_of_the_data() {
     assert_eq!(call("SAVE"), "+OK");
 
     drop(node);
-    assert_eq!(fs::read(dir.join("appendonly.aof")).unwrap(), AOF);
+    let read = |name| fs::read(dir.join(name)).unwrap();
+    assert_eq!(read("appendonly.aof.redis"), AOF);
+    assert_eq!(read("appendonly.aof"), read("dump.rdb"));
 
     fs::remove_dir_all(dir.join("mydatastore-data")).unwrap();
     let (code, log) = Node::start(root, 80, &options).ends();
@@ -128,6 +130,7 @@ fn a_stop_saves_and_a_file_that_was_put_back_is_neither_ignored_nor_overwritten(
     let root = root.path();
     let rdb = redis_dir(root, 93, &[("dump.rdb", RDB)]).join("dump.rdb");
     let (node, mut call) = serving(root, 93, &[]);
+    assert_eq!(call("CONFIG GET save"), "save 3600 1");
     assert_eq!(call("SET first 1"), "+OK");
     drop(call);
     shut_down(node, 93, &[]);
@@ -159,7 +162,8 @@ fn a_stop_saves_and_a_file_that_was_put_back_is_neither_ignored_nor_overwritten(
     drop(call);
     shut_down(node, 93, &[]);
     assert_eq!(fs::read(&rdb).unwrap(), RDB);
-    let (node, mut call) = serving(root, 93, &[]);
+    assert_eq!(Node::start(root, 93, &[]).ends().0, Some(2));
+    let (node, mut call) = serving(root, 93, &["--redis-files", "ignore"]);
     assert_eq!(call("SAVE"), "+OK");
     assert!(rdb.with_added_extension("redis.2").exists());
     drop(node);
@@ -217,6 +221,24 @@ fn a_node_of_an_earlier_release_starts_beside_old_files_and_leaves_them_alone() 
 }
 
 #[test]
+fn the_file_of_a_fenced_redis_stops_no_write_and_hides_no_edited_password() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let write = |password: &str| {
+        let added = "min-replicas-to-write 9999\nuser default on >old ~* &* +@all";
+        let text = format!("port 0\nrequirepass {password}\n{added}");
+        fs::write(root.join("redis.conf"), text).unwrap();
+    };
+    write("new");
+    let (code, log) = Node::start(root, 92, &["redis.conf"]).ends();
+    assert!(code == Some(2) && log.contains("user default"), "{log}");
+    write("old");
+    let (_node, mut call) = serving(root, 92, &["redis.conf"]);
+    assert_eq!(call("AUTH old"), "+OK");
+    assert_eq!(call("SET k v"), "+OK");
+}
+
+#[test]
 fn a_single_node_serves_at_a_held_level() {
     let root = tempfile::tempdir().unwrap();
     let (node, _) = serving(root.path(), 88, &["--feature-level-max", "15"]);
@@ -247,6 +269,21 @@ fn the_tools_use_the_keys_of_the_redis_url() {
     assert_eq!(call("MGET written counted"), "cli 1");
     assert_eq!(call("EXISTS gone apart"), ":0");
     assert_eq!(run("del apart").0, 1);
+
+    // No file of the databases passes for a whole one while the Cluster port has a key.
+    let export = format!("export {}", root.path().join("out.rdb").display());
+    let started = call("LASTSAVE");
+    for line in ["SAVE", "BGSAVE", "SHUTDOWN SAVE"] {
+        assert!(call(line).contains("the Cluster port has keys"), "{line}");
+    }
+    assert_eq!(call("LASTSAVE"), started);
+    assert_eq!(run(&export).0, 2);
+    assert_eq!(run(&format!("{export} --skip-cluster-keys")).0, 0);
+    let mut tool = Client::connect(PORT + 83).unwrap();
+    assert_eq!(tool.call(&["REPLCONF", "rdb-only", "1"]).unwrap(), "+OK");
+    assert!(tool.call(&["SYNC"]).unwrap().contains("Cluster port"));
+    assert_eq!(run("del apart --db cluster").0, 0);
+    assert_eq!(call("SAVE"), "+OK");
 }
 
 #[test]
@@ -363,7 +400,7 @@ fn a_stop_replaces_the_aof_of_a_redis_without_save_points() {
         let (node, mut call) = serving(root, 99, &["--appendonly", "yes", "--save", ""]);
         assert_eq!(call(&format!("SET old {value} XX")), "+OK");
         shut_down(node, 99, &[]);
-        assert!(has_text(&manifest, "appendonly.aof.0.base.rdb"));
-        assert!(has_text(&aof_dir.join("appendonly.aof.0.base.rdb"), value));
+        assert!(has_text(&manifest, "appendonly.aof.2.base.rdb"));
+        assert!(has_text(&aof_dir.join("appendonly.aof.2.base.rdb"), value));
     }
 }

@@ -87,8 +87,7 @@ pub(super) const SETTINGS: &[Setting] = settings! {
     // Only a slow hash of it is stored.
     PASSWORD: |call| if call.shared.users.is_open() { "" } else { "(hidden)" },
         |_, _| Err("it cannot be combined with other settings".to_owned());
-    "save": |_| "",
-        |_, _| immutable("every write goes to the WAL; BGSAVE writes an RDB file");
+    "save": |call| save_points(call), |_, _| immutable(ONLY_AT_START);
     "tcp-keepalive": |call| seconds(call.shared.config.keepalive),
         |_, text| number(text, 0..=KEEPALIVE_S_MAX, |it, s| it.config.keepalive = duration(s));
     "timeout": |call| seconds(call.shared.config.settings.idle_max),
@@ -105,6 +104,11 @@ fn local(apply: impl FnOnce(&mut Shared) + 'static) -> Parsed {
 
 fn immutable(counterpart: &str) -> Parsed {
     Err(format!("can't set immutable config: {counterpart}"))
+}
+
+fn save_points(call: &Call<'_>) -> String {
+    let every_s = call.shared.config.rdb_file.saves().every_s;
+    every_s.map_or_else(String::new, |seconds| format!("{seconds} 1"))
 }
 
 fn yes_or_no(is_on: bool) -> &'static str {
