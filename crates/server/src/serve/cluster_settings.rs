@@ -37,11 +37,6 @@ pub(crate) fn option(effective: &Effective) -> Option<EventSetting> {
     })
 }
 
-/// Whether the cluster has taken note of this node's option.
-pub(crate) fn is_noted(option: EventSetting, view: &ClusterView) -> bool {
-    change_by(option, Change::None, view).is_none()
-}
-
 /// What an option has yet to change in the cluster.
 fn change_by(option: EventSetting, change: Change, view: &ClusterView) -> Option<Settings> {
     let stored = view.settings.events;
@@ -68,26 +63,33 @@ fn change_by(option: EventSetting, change: Change, view: &ClusterView) -> Option
 }
 
 /// Compares the option with that of the last start.
-fn own_option(option: EventSetting, dir: &Path, view: &ClusterView) -> Result<OwnOptions, String> {
+pub(crate) fn own_option(option: EventSetting, dir: &Path) -> Result<OwnOptions, String> {
     let mut own = OwnOptions::load(dir, RECORD_FILE)?;
     // No events are a value too, unlike an option that is left out.
     own.add(OPTION, Value::Number(u64::from(option.bits) + 1));
+    Ok(own)
+}
+
+/// Release 0.6.0 has recorded the option in Raft, and not in a file.
+fn with_old_record(mut own: OwnOptions, option: EventSetting, view: &ClusterView) -> OwnOptions {
     let has_restarted = view.members.get(&view.me).is_some_and(|me| me.boot > 1);
     let before = view.settings.configured_events.get(&view.me);
     if !own.has_record() && before.map_or(has_restarted, |bits| *bits != option.bits) {
         own.use_old_record([OPTION.to_owned()]);
     }
-    Ok(own)
+    own
 }
 
-/// Runs until the node ends. An error stops the node.
+/// Applies the option, if there is one, and then stores each `CONFIG SET`. An error stops the node.
 pub(super) async fn store(
     option: Option<EventSetting>,
     dir: PathBuf,
     mut handle: NodeHandle,
 ) -> Result<(), String> {
-    if let Some(option) = option {
-        apply(option, &dir, &mut handle).await?;
+    if let Some(option) = option
+        && let Some(warning) = apply(option, &dir, &mut handle).await?
+    {
+        tracing::warn!("{warning}");
     }
     while pause(&mut handle).await {
         let view = handle.view();
@@ -103,15 +105,20 @@ pub(super) async fn store(
     Ok(())
 }
 
-/// Returns when the cluster has taken note of the option, or the node has ended.
-async fn apply(option: EventSetting, dir: &Path, handle: &mut NodeHandle) -> Result<(), String> {
+/// Returns when the cluster has taken note of the option, or the node has ended. Says so if the
+/// cluster keeps another value.
+pub(crate) async fn apply(
+    option: EventSetting,
+    dir: &Path,
+    handle: &mut NodeHandle,
+) -> Result<Option<&'static str>, String> {
     while !is_admitted(&handle.view()) {
         if !pause(handle).await {
-            return Ok(());
+            return Ok(None);
         }
     }
     let view = handle.view();
-    let own = own_option(option, dir, &view)?;
+    let own = with_old_record(own_option(option, dir)?, option, &view);
     let history = own.compare(&view);
     let change = history.change(OPTION);
     if change == Change::Outdated
@@ -128,14 +135,18 @@ async fn apply(option: EventSetting, dir: &Path, handle: &mut NodeHandle) -> Res
             break;
         }
         if !pause(handle).await {
-            return Ok(());
+            return Ok(None);
         }
     }
     let stored = view.settings.events;
-    let is_ignored = stored.since_us > 0 && stored.bits != option.bits && view.members.len() > 1;
+    let result = change_by(option, change, &view).map_or(stored, |settings| settings.events);
+    let is_ignored = result.bits != option.bits;
     let ignored = is_ignored.then_some(OPTION);
     history.record(handle.clone(), ignored.as_slice()).await;
-    Ok(())
+    Ok(is_ignored.then_some(
+        "the cluster keeps its notify-keyspace-events, which differs from the value given to this \
+         node: change it with CONFIG SET",
+    ))
 }
 
 /// Whether the cluster has acknowledged this start.
@@ -180,7 +191,7 @@ mod tests {
                 .extend(before.map(|bits| (view.me, bits)));
             let option = set(100, option);
             let dir = tempfile::tempdir().unwrap();
-            let own = own_option(option, dir.path(), &view).unwrap();
+            let own = with_old_record(own_option(option, dir.path()).unwrap(), option, &view);
             let change = change_by(option, own.compare(&view).change(OPTION), &view);
             let events = change.map(|settings| settings.events);
             assert_eq!(events, result, "{stored:?} {before:?}");
@@ -196,7 +207,7 @@ mod tests {
         let mut view = three_members();
         view.members.get_mut(&view.me).unwrap().boot = 2;
         let dir = tempfile::tempdir().unwrap();
-        let own = own_option(option, dir.path(), &view).unwrap();
+        let own = with_old_record(own_option(option, dir.path()).unwrap(), option, &view);
         assert_eq!(own.compare(&view).change(OPTION), Change::Edit);
     }
 }

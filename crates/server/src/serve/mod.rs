@@ -242,7 +242,8 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
     let openness = secrecy::warn_of_openness(effective.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
-    let events = cluster_settings::option(&effective);
+    // The task of a startup applies the option before it admits clients.
+    let events = cluster_settings::option(&effective).filter(|_| startup.is_none());
     let events = runtime.spawn(cluster_settings::store(
         events,
         data_dir.clone(),

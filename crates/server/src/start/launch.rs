@@ -130,7 +130,10 @@ impl Launch {
                 is_founder,
             )
             .await?;
-        warnings.extend(self.await_events(&mut handle).await);
+        if let Some(events) = self.events {
+            let applied = cluster_settings::apply(events, &self.config.data_dir, &mut handle);
+            warnings.extend(applied.await?);
+        }
         if is_new_ring_of_several {
             warnings.push(banner::NEW_CLUSTER);
         }
@@ -162,20 +165,6 @@ impl Launch {
             gate.open().await;
         }
         Ok(())
-    }
-
-    /// Waits until the cluster has taken note of the option. Says so if it keeps another value.
-    async fn await_events(&self, handle: &mut NodeHandle) -> Option<&'static str> {
-        let option = self.events?;
-        let is_noted = |view: &ClusterView| cluster_settings::is_noted(option, view);
-        timeout(SETUP_PATIENCE, until(handle, is_noted))
-            .await
-            .ok()?;
-        let stored = handle.view().settings.events;
-        (stored.since_us > 0 && stored.bits != option.bits).then_some(
-            "the cluster keeps its notify-keyspace-events, which differs from the value given to \
-             this node: change it with CONFIG SET",
-        )
     }
 
     fn next_steps(&self, view: &ClusterView) -> String {

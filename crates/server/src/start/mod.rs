@@ -215,8 +215,12 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     translation.setup.on_conflict = args.conflicting_options;
     let own_options = translation.setup.own_options(&dir, stored.node);
     let own_options = own_options.map_err(Failure::unavailable)?;
+    let events = serve::cluster_settings::option(&effective);
+    let own_events = events.map(|events| serve::cluster_settings::own_option(events, &dir));
+    let own_events = own_events.transpose().map_err(Failure::unavailable)?;
+    let has_edits = own_options.has_changes() || own_events.is_some_and(|own| own.has_changes());
     // An edit may be refused. A rolling restart must not take the node for ready before that.
-    let is_held_for_edits = !holds_clients && own_options.has_changes();
+    let is_held_for_edits = !holds_clients && has_edits;
     let held = if holds_clients || is_held_for_edits {
         Held::AllPorts
     } else if !stored.has_cluster() && translation.setup.password.is_some() {
@@ -224,7 +228,6 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     } else {
         Held::Nothing
     };
-    let events = serve::cluster_settings::option(&effective);
     let mut introduction = Introduction {
         is_serving: !holds_clients,
         checks_hosts: !hosts.is_empty(),
