@@ -101,7 +101,7 @@ impl Secret {
     }
 
     /// Whether this is the password. Slow.
-    fn is_of(&self, sha256_hex: &str) -> bool {
+    pub fn is_of(&self, sha256_hex: &str) -> bool {
         let hash = PasswordHash::new(&self.0);
         hash.is_ok_and(|hash| {
             let argon = Argon2::default();

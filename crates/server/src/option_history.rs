@@ -8,9 +8,10 @@
 //! 1. A changed value is no edit if it has a later revision than this node's. The node has only
 //!    caught up, and what others have set since then stays.
 //! 2. A return to a value that the node has passed is an edit.
-//! 3. A start that is refused records nothing, so the next one finds the same changes.
+//! 3. A value that is neither known nor an edit may be a new one or an outdated one. The caller
+//!    has to settle that before it records the start, or the next one would take it for known.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -40,8 +41,8 @@ pub(crate) enum Value {
 }
 
 /// A slow hash, because the value may be a password.
-pub(crate) fn digest(cluster: &str, option: &str, value: &str) -> u64 {
-    let secret = Secret::new(&sha256_hex(value.as_bytes()), salt_of(cluster, option));
+pub(crate) fn digest(salt: &str, option: &str, value: &str) -> u64 {
+    let secret = Secret::new(&sha256_hex(value.as_bytes()), salt_of(salt, option));
     xxh3_64(secret.to_string().as_bytes())
 }
 
@@ -68,26 +69,22 @@ struct Position {
 /// The options of a node's last start.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Record {
-    /// The salt of the digests. `reform` changes it.
-    cluster: String,
+    /// The lineage of the cluster, which salts the digests. Empty until a start has been recorded.
+    salt: String,
     positions: BTreeMap<String, Position>,
 }
 
 /// What the value of an option means for the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Change {
-    /// The node's last start had the same value. For a new node, another member has had it.
-    None,
-    /// The node has no last start on record, and no member was given this option.
-    First,
+    /// The node's last start had this value. For a node without one, another member has had it.
+    Known,
     /// This node is the first with this change.
     Edit,
-    /// Another node has made the same change.
-    CaughtUp,
-    /// Another node has made the same change, and a later one has replaced it.
-    Outdated,
-    /// The node has no last start on record, and all other members were given other values.
-    Foreign,
+    /// The node has no last start on record, and no member was given this option.
+    First,
+    /// Another node has made the same change, or a node without a record has a value of its own.
+    Unsettled,
 }
 
 /// The options of this start, beside those of the last one. It needs no running node.
@@ -96,48 +93,62 @@ pub(crate) struct OwnOptions {
     file: &'static str,
     /// `None` for a new node, and at the first start after an upgrade from 0.6.0.
     last: Option<Record>,
-    /// Whether `changed` comes from a record of release 0.6.0.
-    has_old_record: bool,
+    /// Whether the directory was created with this release, and no start has been recorded.
+    pub(crate) is_new: bool,
     values: BTreeMap<String, Value>,
     /// The values as the last start would have recorded them.
     numbers: BTreeMap<String, u64>,
-    changed: BTreeSet<String>,
+    /// Whether each option differs from that of the last start, as far as that is on record.
+    has_changed: BTreeMap<String, bool>,
 }
 
 impl OwnOptions {
     /// Reads the record of the last start. It has no options yet.
     pub(crate) fn load(dir: &Path, file: &'static str) -> Result<OwnOptions, String> {
+        let mut last: Option<Record> = data_file::json(dir, file)?;
+        let is_new = last.take_if(|record| record.salt.is_empty()).is_some();
         Ok(OwnOptions {
             dir: dir.to_owned(),
             file,
-            last: data_file::json(dir, file)?,
-            has_old_record: false,
+            last,
+            is_new,
             values: BTreeMap::new(),
             numbers: BTreeMap::new(),
-            changed: BTreeSet::new(),
+            has_changed: BTreeMap::new(),
         })
+    }
+
+    /// Lets a new node stay [one](OwnOptions::is_new) across restarts.
+    pub(crate) fn store_if_new(&self) {
+        if self.is_new {
+            store(&Record::default(), &self.dir, self.file);
+        }
     }
 
     /// Adds an option of this start. One that is not added keeps its recorded value.
     pub(crate) fn add(&mut self, option: &str, value: Value) {
         if let Some(last) = &self.last {
-            let number = number_of(&last.cluster, option, &value);
-            if Some(number) != self.last_value(option) {
-                self.changed.insert(option.to_owned());
-            }
+            let number = number_of(&last.salt, option, &value);
+            let has_changed = Some(number) != self.last_value(option);
+            self.has_changed.insert(option.to_owned(), has_changed);
             self.numbers.insert(option.to_owned(), number);
         }
         self.values.insert(option.to_owned(), value);
     }
 
-    /// Takes the changed options from a record of release 0.6.0, for lack of a newer one.
-    pub(crate) fn use_old_record(&mut self, changed: impl IntoIterator<Item = String>) {
-        self.has_old_record = true;
-        self.changed.extend(changed);
+    /// Takes from a record of release 0.6.0 whether an option has changed, for lack of a newer one.
+    pub(crate) fn use_old_record(&mut self, option: &str, has_changed: bool) {
+        self.has_changed
+            .entry(option.to_owned())
+            .or_insert(has_changed);
     }
 
-    pub(crate) fn has_changes(&self) -> bool {
-        !self.changed.is_empty()
+    /// Whether any option may differ from that of the last start.
+    pub(crate) fn may_have_changed(&self) -> bool {
+        self.values.iter().any(|(option, value)| {
+            let is_given = !matches!(value, Value::Number(LEFT_OUT));
+            self.has_changed.get(option).copied().unwrap_or(is_given)
+        })
     }
 
     pub(crate) fn has_record(&self) -> bool {
@@ -156,68 +167,80 @@ impl OwnOptions {
     }
 
     /// Places the options in the order of a cluster that has acknowledged this start.
-    pub(crate) fn compare(&self, view: &ClusterView) -> History<'_> {
-        let cluster = view.cluster.to_string();
-        let mut record = self.last.clone().unwrap_or_default();
+    pub(crate) fn compare(&self, view: &ClusterView) -> History {
+        let mut record = self.last.clone().unwrap_or_else(|| Record {
+            salt: view.cluster.lineage().to_string(),
+            positions: BTreeMap::new(),
+        });
         let mut changes = BTreeMap::new();
         for (option, value) in &self.values {
             let known = self.numbers.get(option).copied();
-            let value = known
-                .filter(|_| record.cluster == cluster)
-                .unwrap_or_else(|| number_of(&cluster, option, value));
+            let value = known.unwrap_or_else(|| number_of(&record.salt, option, value));
             let revision = record.positions.get(option).and_then(|last| last.revision);
             let position = Position { value, revision };
-            let change = self.change(option, position, &view.declarations);
+            let has_changed = self.has_changed.get(option).copied();
+            let change = change_of(option, position, has_changed, &view.declarations);
             changes.insert(option.clone(), change);
             record.positions.insert(option.clone(), position);
         }
-        record.cluster = cluster;
         History {
-            own: self,
+            dir: self.dir.clone(),
+            file: self.file,
             record,
             changes,
-        }
-    }
-
-    /// `position` has the new value, and the revision of the last one.
-    fn change(&self, option: &str, position: Position, declarations: &Declarations) -> Change {
-        let revision = declarations.revision_of(declaration(option, position.value));
-        let latest = latest(declarations, option);
-        if !self.changed.contains(option) {
-            if self.has_record() || self.has_old_record || revision.is_some() {
-                Change::None
-            } else if latest.is_some() {
-                Change::Foreign
-            } else {
-                Change::First
-            }
-        } else if revision <= position.revision {
-            Change::Edit
-        } else if latest == Some(position.value) {
-            Change::CaughtUp
-        } else {
-            Change::Outdated
+            remarks: Vec::new(),
         }
     }
 }
 
-fn number_of(cluster: &str, option: &str, value: &Value) -> u64 {
+fn number_of(salt: &str, option: &str, value: &Value) -> u64 {
     match value {
         Value::Number(number) => *number,
-        Value::Secret(text) => digest(cluster, option, text),
+        Value::Secret(text) => digest(salt, option, text),
     }
+}
+
+/// `position` has the new value, and the revision of the last one.
+fn change_of(
+    option: &str,
+    position: Position,
+    has_changed: Option<bool>,
+    declarations: &Declarations,
+) -> Change {
+    let revision = declarations.revision_of(declaration(option, position.value));
+    match has_changed {
+        Some(false) => Change::Known,
+        Some(true) if revision <= position.revision => Change::Edit,
+        None if revision.is_some() || position.value == LEFT_OUT => Change::Known,
+        None if latest(declarations, option).is_none() => Change::First,
+        Some(true) | None => Change::Unsettled,
+    }
+}
+
+/// Returns whether it has succeeded. A failure is only logged: a node has to start on a full disk.
+fn store(record: &Record, dir: &Path, file: &str) -> bool {
+    let stored = serde_json::to_vec(record)
+        .map_err(|error| error.to_string())
+        .and_then(|json| data_file::replace(dir, file, &json));
+    if let Err(error) = &stored {
+        tracing::warn!(error, "cannot record the options of this start");
+    }
+    stored.is_ok()
 }
 
 /// The options of one start, compared with those that the cluster has had.
-pub(crate) struct History<'a> {
-    own: &'a OwnOptions,
+pub(crate) struct History {
+    dir: PathBuf,
+    file: &'static str,
     record: Record,
     changes: BTreeMap<String, Change>,
+    /// Further values for the cluster to remember.
+    remarks: Vec<Declaration>,
 }
 
-impl History<'_> {
+impl History {
     pub(crate) fn change(&self, option: &str) -> Change {
-        self.changes.get(option).copied().unwrap_or(Change::None)
+        self.changes.get(option).copied().unwrap_or(Change::Known)
     }
 
     pub(crate) fn changes(&self) -> impl Iterator<Item = (&String, Change)> {
@@ -226,51 +249,64 @@ impl History<'_> {
             .map(|(option, change)| (option, *change))
     }
 
-    /// Makes this node's value the latest one, whatever the others have declared.
-    pub(crate) fn make_edit(&mut self, option: &str) {
-        self.changes.insert(option.to_owned(), Change::Edit);
+    /// Overrules the comparison.
+    pub(crate) fn set_change(&mut self, option: &str, change: Change) {
+        self.changes.insert(option.to_owned(), change);
     }
 
-    /// The edits, and the values of options that the cluster has no record of. Those that are
-    /// `ignored` are left out, or another node's edit to that value would count as catching up.
-    fn to_declare(&self, declarations: &Declarations, ignored: &[&str]) -> Vec<Declaration> {
+    /// Keeps the value out of the cluster's order, because it has never been in force.
+    pub(crate) fn withhold(&mut self, option: &str) {
+        self.changes.remove(option);
+    }
+
+    /// Makes a value the [`latest`] of this name, together with the options.
+    pub(crate) fn remark(&mut self, name: &str, value: u64) {
+        self.remarks.push(declaration(name, value));
+    }
+
+    /// The edits, and the values that the cluster has no record of.
+    fn to_declare(&self, declarations: &Declarations) -> Vec<Declaration> {
         let declared = self.changes().filter_map(|(option, change)| {
             let value = self.record.positions.get(option)?.value;
-            let is_first = value != LEFT_OUT
-                && latest(declarations, option).is_none()
-                && !ignored.contains(&option.as_str());
+            let is_first = value != LEFT_OUT && latest(declarations, option).is_none();
             (change == Change::Edit || is_first).then(|| declaration(option, value))
         });
-        declared.collect()
+        declared.chain(self.remarks.iter().copied()).collect()
     }
 
-    fn into_record(mut self, declarations: &Declarations) -> Record {
+    fn take_revisions(&mut self, declarations: &Declarations) {
         for (option, position) in &mut self.record.positions {
             let revision = declarations.revision_of(declaration(option, position.value));
             position.revision = position.revision.max(revision);
         }
-        self.record
     }
 
-    /// Records the options in the cluster and on disk, once they are applied. Returns whether the
-    /// file was written. A failure is only logged, because a node has to start on a full disk.
-    pub(crate) async fn record(self, mut handle: NodeHandle, ignored: &[&str]) -> bool {
-        let view = handle.view();
-        if view.level >= levels::SAFE_DEFAULTS {
-            let values = self.to_declare(&view.declarations, ignored);
-            if timeout(RECORD_PATIENCE, declare(values, &mut handle)).await != Ok(Some(())) {
-                tracing::warn!("the cluster has not recorded the options of this start");
+    /// Records the options on disk and in the cluster, once they are applied. In an upgrade, the
+    /// cluster gets them when its level allows that. Returns whether the file was written.
+    pub(crate) async fn record(self, mut handle: NodeHandle) -> bool {
+        let is_supported = |view: &ClusterView| view.level >= levels::SAFE_DEFAULTS;
+        if is_supported(&handle.view()) {
+            return self.record_in_cluster(handle).await;
+        }
+        let is_stored = store(&self.record, &self.dir, self.file);
+        tokio::spawn(async move {
+            while handle.view_changed().await {
+                if is_supported(&handle.view()) {
+                    self.record_in_cluster(handle).await;
+                    return;
+                }
             }
+        });
+        is_stored
+    }
+
+    async fn record_in_cluster(mut self, mut handle: NodeHandle) -> bool {
+        let values = self.to_declare(&handle.view().declarations);
+        if timeout(RECORD_PATIENCE, declare(values, &mut handle)).await != Ok(Some(())) {
+            tracing::warn!("the cluster has not recorded the options of this start");
         }
-        let own = self.own;
-        let record = self.into_record(&handle.view().declarations);
-        let stored = serde_json::to_vec(&record)
-            .map_err(|error| error.to_string())
-            .and_then(|json| data_file::replace(&own.dir, own.file, &json));
-        if let Err(error) = &stored {
-            tracing::warn!(error, "cannot record the options of this start");
-        }
-        stored.is_ok()
+        self.take_revisions(&handle.view().declarations);
+        store(&self.record, &self.dir, self.file)
     }
 }
 
@@ -296,7 +332,7 @@ mod tests {
 
     use mds_types::{ClusterId, MemberInfo, NodeId};
 
-    use super::Change::{CaughtUp, Edit, First, Foreign, Outdated};
+    use super::Change::{Edit, First, Known, Unsettled};
     use super::*;
 
     const OPTION: &str = "maxmemory";
@@ -307,11 +343,12 @@ mod tests {
         let mut own = OwnOptions::load(dir.path(), "options.json").unwrap();
         own.last = record.take();
         own.add(OPTION, value);
-        let history = own.compare(view);
+        let mut history = own.compare(view);
         let change = history.change(OPTION);
-        let declared = history.to_declare(&view.declarations, &[]);
+        let declared = history.to_declare(&view.declarations);
         Arc::make_mut(&mut view.declarations).add(&declared);
-        *record = Some(history.into_record(&view.declarations));
+        history.take_revisions(&view.declarations);
+        *record = Some(history.record);
         change
     }
 
@@ -321,28 +358,28 @@ mod tests {
         let mut records = vec![None; 5];
         let steps = [
             (0, 1, First),
-            (1, 1, Change::None),
-            (2, 1, Change::None),
+            (1, 1, Known),
+            (2, 1, Known),
             (0, 2, Edit),
             (0, 3, Edit),
-            (1, 1, Change::None),
-            (1, 2, Outdated),
+            (1, 1, Known),
+            (1, 2, Unsettled),
             // A node that has caught up with one edit does not take the next for its own.
-            (2, 2, Outdated),
+            (2, 2, Unsettled),
             (0, 4, Edit),
-            (2, 3, Outdated),
-            (2, 4, CaughtUp),
+            (2, 3, Unsettled),
+            (2, 4, Unsettled),
             (0, 2, Edit),
             (1, 1, Edit),
-            (0, 1, CaughtUp),
+            (0, 1, Unsettled),
             (0, 2, Edit),
             (0, 1, Edit),
-            (1, 1, Change::None),
+            (1, 1, Known),
             (1, 2, Edit),
-            (3, 9, Foreign),
-            (4, 3, Change::None),
+            (3, 9, Unsettled),
+            (4, 3, Known),
             (0, LEFT_OUT, Edit),
-            (1, LEFT_OUT, CaughtUp),
+            (1, LEFT_OUT, Unsettled),
         ];
         for (step, (node, value, expected)) in steps.into_iter().enumerate() {
             let change = start(&mut records[node], Value::Number(value), &mut view);
@@ -351,18 +388,15 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_has_not_changed_only_because_the_cluster_has_a_new_id() {
+    fn a_secret_stays_known_after_a_reform() {
         let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
-        let mut record = None;
-        for (cluster, password, expected) in [
-            (1, "old", First),
-            (2, "old", Change::None),
-            (2, "old", Change::None),
-            (3, "new", Edit),
-        ] {
-            view.cluster = ClusterId(cluster);
-            let change = start(&mut record, Value::Secret(password.to_owned()), &mut view);
-            assert_eq!(change, expected, "{password} in cluster {cluster}");
-        }
+        view.cluster = ClusterId(7);
+        let secret = |text: &str| Value::Secret(text.to_owned());
+        let mut survivor = None;
+        assert_eq!(start(&mut survivor, secret("old"), &mut view), First);
+        view.cluster = view.cluster.successor(9);
+        assert_eq!(start(&mut survivor, secret("old"), &mut view), Known);
+        assert_eq!(start(&mut None, secret("old"), &mut view), Known);
+        assert_eq!(start(&mut survivor, secret("new"), &mut view), Edit);
     }
 }

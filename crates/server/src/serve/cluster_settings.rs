@@ -18,11 +18,11 @@ use mds_runtime::NodeHandle;
 use mds_types::RequestId;
 
 use crate::config::{Effective, Origin};
-use crate::option_history::{Change, OwnOptions, Value};
+use crate::option_history::{Change, History, OwnOptions, Value};
 
-const OPTION: &str = "notify-keyspace-events";
+pub(crate) const OPTION: &str = "notify-keyspace-events";
 
-/// The option of the node's last start.
+/// The option of the last start of `serve`. `start` records it with its other options.
 const RECORD_FILE: &str = "declared-events.json";
 
 /// The longest pause between two comparisons of this node's value with the stored one.
@@ -62,22 +62,69 @@ fn change_by(option: EventSetting, change: Change, view: &ClusterView) -> Option
     })
 }
 
-/// Compares the option with that of the last start.
-pub(crate) fn own_option(option: EventSetting, dir: &Path) -> Result<OwnOptions, String> {
-    let mut own = OwnOptions::load(dir, RECORD_FILE)?;
-    // No events are a value too, unlike an option that is left out.
-    own.add(OPTION, Value::Number(u64::from(option.bits) + 1));
-    Ok(own)
+/// The option as a value of the history. No events are one too, unlike an option that is left out.
+pub(crate) fn value_of(option: EventSetting) -> Value {
+    Value::Number(u64::from(option.bits) + 1)
 }
 
-/// Release 0.6.0 has recorded the option in Raft, and not in a file.
-fn with_old_record(mut own: OwnOptions, option: EventSetting, view: &ClusterView) -> OwnOptions {
-    let has_restarted = view.members.get(&view.me).is_some_and(|me| me.boot > 1);
-    let before = view.settings.configured_events.get(&view.me);
-    if !own.has_record() && before.map_or(has_restarted, |bits| *bits != option.bits) {
-        own.use_old_record([OPTION.to_owned()]);
+/// Compares the option with what release 0.6.0 has recorded in Raft, for a node without a record.
+pub(crate) fn use_old_record(option: EventSetting, history: &mut History, view: &ClusterView) {
+    let change = match view.settings.configured_events.get(&view.me) {
+        Some(bits) if *bits == option.bits => Change::Known,
+        Some(_) => Change::Edit,
+        None => return,
+    };
+    history.set_change(OPTION, change);
+}
+
+/// Whether the cluster keeps another value, unless the option is an edit.
+pub(crate) fn is_overruled(option: EventSetting, view: &ClusterView) -> bool {
+    let stored = view.settings.events;
+    stored.bits != option.bits && stored.since_us > 0 && view.members.len() > 1
+}
+
+/// Returns when the cluster has taken note of the option, or the node has ended. Says so if the
+/// cluster keeps another value.
+pub(crate) async fn apply(
+    option: EventSetting,
+    change: Change,
+    handle: &mut NodeHandle,
+) -> Option<&'static str> {
+    let is_ignored = change != Change::Edit && is_overruled(option, &handle.view());
+    while let Some(settings) = change_by(option, change, &handle.view()) {
+        if merge(handle, settings).await || !pause(handle).await {
+            break;
+        }
     }
-    own
+    is_ignored.then_some(
+        "the cluster keeps its notify-keyspace-events, which differs from the value given to this \
+         node: change it with CONFIG SET",
+    )
+}
+
+/// Applies the option of `serve`.
+async fn apply_alone(
+    option: EventSetting,
+    dir: &Path,
+    handle: &mut NodeHandle,
+) -> Result<(), String> {
+    let mut own = OwnOptions::load(dir, RECORD_FILE)?;
+    own.add(OPTION, value_of(option));
+    while !is_admitted(&handle.view()) {
+        if !pause(handle).await {
+            return Ok(());
+        }
+    }
+    let view = handle.view();
+    let mut history = own.compare(&view);
+    if !own.has_record() {
+        use_old_record(option, &mut history, &view);
+    }
+    if let Some(warning) = apply(option, history.change(OPTION), handle).await {
+        tracing::warn!("{warning}");
+    }
+    history.record(handle.clone()).await;
+    Ok(())
 }
 
 /// Applies the option, if there is one, and then stores each `CONFIG SET`. An error stops the node.
@@ -86,10 +133,8 @@ pub(super) async fn store(
     dir: PathBuf,
     mut handle: NodeHandle,
 ) -> Result<(), String> {
-    if let Some(option) = option
-        && let Some(warning) = apply(option, &dir, &mut handle).await?
-    {
-        tracing::warn!("{warning}");
+    if let Some(option) = option {
+        apply_alone(option, &dir, &mut handle).await?;
     }
     while pause(&mut handle).await {
         let view = handle.view();
@@ -103,50 +148,6 @@ pub(super) async fn store(
         }
     }
     Ok(())
-}
-
-/// Returns when the cluster has taken note of the option, or the node has ended. Says so if the
-/// cluster keeps another value.
-pub(crate) async fn apply(
-    option: EventSetting,
-    dir: &Path,
-    handle: &mut NodeHandle,
-) -> Result<Option<&'static str>, String> {
-    while !is_admitted(&handle.view()) {
-        if !pause(handle).await {
-            return Ok(None);
-        }
-    }
-    let view = handle.view();
-    let own = with_old_record(own_option(option, dir)?, option, &view);
-    let history = own.compare(&view);
-    let change = history.change(OPTION);
-    if change == Change::Outdated
-        && view.members.len() > 1
-        && view.settings.events.bits != option.bits
-    {
-        return Err(format!(
-            "`{OPTION}` conflicts with the cluster: a later edit on another node has replaced this \
-             value. Correct the option, or first give the cluster this value with CONFIG SET"
-        ));
-    }
-    while let Some(settings) = change_by(option, change, &handle.view()) {
-        if merge(handle, settings).await {
-            break;
-        }
-        if !pause(handle).await {
-            return Ok(None);
-        }
-    }
-    let stored = view.settings.events;
-    let result = change_by(option, change, &view).map_or(stored, |settings| settings.events);
-    let is_ignored = result.bits != option.bits;
-    let ignored = is_ignored.then_some(OPTION);
-    history.record(handle.clone(), ignored.as_slice()).await;
-    Ok(is_ignored.then_some(
-        "the cluster keeps its notify-keyspace-events, which differs from the value given to this \
-         node: change it with CONFIG SET",
-    ))
 }
 
 /// Whether the cluster has acknowledged this start.
@@ -191,23 +192,13 @@ mod tests {
                 .extend(before.map(|bits| (view.me, bits)));
             let option = set(100, option);
             let dir = tempfile::tempdir().unwrap();
-            let own = with_old_record(own_option(option, dir.path()).unwrap(), option, &view);
-            let change = change_by(option, own.compare(&view).change(OPTION), &view);
+            let mut own = OwnOptions::load(dir.path(), RECORD_FILE).unwrap();
+            own.add(OPTION, value_of(option));
+            let mut history = own.compare(&view);
+            use_old_record(option, &mut history, &view);
+            let change = change_by(option, history.change(OPTION), &view);
             let events = change.map(|settings| settings.events);
             assert_eq!(events, result, "{stored:?} {before:?}");
         }
-    }
-
-    #[test]
-    fn an_option_that_is_added_at_a_restart_is_an_edit() {
-        let option = EventSetting {
-            since_us: 100,
-            bits: 4,
-        };
-        let mut view = three_members();
-        view.members.get_mut(&view.me).unwrap().boot = 2;
-        let dir = tempfile::tempdir().unwrap();
-        let own = with_old_record(own_option(option, dir.path()).unwrap(), option, &view);
-        assert_eq!(own.compare(&view).change(OPTION), Change::Edit);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mds_cli::output;
 use mds_cluster::membership::Wanted;
-use mds_cluster::state::{EventSetting, levels};
+use mds_cluster::state::levels;
 use mds_cluster::{ClusterView, MemberState};
 use mds_http::LocalRoutes;
 use mds_runtime::NodeHandle;
@@ -17,12 +17,12 @@ use tokio::time::timeout;
 use super::first_load::{FirstLoad, Loaded};
 use super::home::Membership;
 use super::role::Role;
-use super::setup::ClusterSetup;
+use super::setup::{ClusterSetup, Outcome};
 use super::{admission, banner, default_keyspace, home};
 use crate::config::NodeConfig;
 use crate::option_history::OwnOptions;
 use crate::serve::ClientGate;
-use crate::serve::cluster_settings::{self, is_admitted};
+use crate::serve::cluster_settings::is_admitted;
 
 /// A joining node that has not been admitted after this time logs the probable cause.
 const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
@@ -40,8 +40,6 @@ pub(super) struct Launch {
     pub(super) own_options: OwnOptions,
     /// Whether the ports are closed only until the edited options are applied.
     pub(super) is_held_for_edits: bool,
-    /// The option `notify-keyspace-events`.
-    pub(super) events: Option<EventSetting>,
     /// The options that further nodes should be given too.
     pub(super) options: String,
     /// Whether `--join` lists this node, so that its command works on every host.
@@ -58,6 +56,7 @@ impl Launch {
         routes: LocalRoutes,
         gate: ClientGate,
     ) -> Result<(), String> {
+        self.own_options.store_if_new();
         let (allow, may_serve) = watch::channel(false);
         let dir = &self.config.data_dir;
         let policy = admission::run(self.wanted.clone(), dir, handle.clone(), &gate, allow);
@@ -121,19 +120,19 @@ impl Launch {
             tokio::spawn(async move { first_load.follow(handle).await });
         }
         let is_new_ring_of_several = is_founder && view.members.len() > 1;
-        let mut warnings = self
+        let dir = &self.config.data_dir;
+        let outcome = self
             .setup
-            .apply(
-                &self.own_options,
-                &handle,
-                &self.config.data_dir,
-                is_founder,
-            )
-            .await?;
-        if let Some(events) = self.events {
-            let applied = cluster_settings::apply(events, &self.config.data_dir, &mut handle);
-            warnings.extend(applied.await?);
-        }
+            .apply(&self.own_options, &mut handle, dir, is_founder);
+        let mut warnings = match outcome.await? {
+            Outcome::Applied(warnings) => warnings,
+            // The cluster has just begun to count on this node, perhaps for its quorums.
+            Outcome::Refused(why) if self.own_options.is_new => {
+                gate.explain(&format!("this node admits no clients. {why}"));
+                return pending().await;
+            }
+            Outcome::Refused(why) => return Err(why),
+        };
         if is_new_ring_of_several {
             warnings.push(banner::NEW_CLUSTER);
         }

@@ -213,17 +213,16 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     let holds_clients =
         is_alone || joins || may_load || !hosts.is_empty() && stored.is_cluster_by_itself();
     translation.setup.on_conflict = args.conflicting_options;
+    translation.setup.events = serve::cluster_settings::option(&effective);
     let own_options = translation.setup.own_options(&dir, stored.node);
-    let own_options = own_options.map_err(Failure::unavailable)?;
-    let events = serve::cluster_settings::option(&effective);
-    let own_events = events.map(|events| serve::cluster_settings::own_option(events, &dir));
-    let own_events = own_events.transpose().map_err(Failure::unavailable)?;
-    let has_edits = own_options.has_changes() || own_events.is_some_and(|own| own.has_changes());
+    let mut own_options = own_options.map_err(Failure::unavailable)?;
+    own_options.is_new |= !stored.has_cluster() && !own_options.has_record();
+    let has_edits = own_options.may_have_changed();
     // An edit may be refused. A rolling restart must not take the node for ready before that.
-    let is_held_for_edits = !holds_clients && has_edits;
+    let is_held_for_edits = !holds_clients && has_edits && stored.has_cluster();
     let held = if holds_clients || is_held_for_edits {
         Held::AllPorts
-    } else if !stored.has_cluster() && translation.setup.password.is_some() {
+    } else if has_edits || !stored.has_cluster() && translation.setup.password.is_some() {
         Held::RedisPorts
     } else {
         Held::Nothing
@@ -238,7 +237,7 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         Role::JoinOrForm(..) => {
             let objection = args.new_cluster.objection(&effective.config);
             introduction.objection = objection.or(objection_of_files);
-            introduction.options = new_cluster::option_digests(&translation.setup, events);
+            introduction.options = new_cluster::option_digests(&translation.setup);
             Founding::WithHosts
         }
         Role::Join(..) | Role::Resume(_) | Role::Serve => Founding::Never,
@@ -252,7 +251,6 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         setup: translation.setup,
         own_options,
         is_held_for_edits,
-        events,
         options: banner::options_to_repeat(&effective),
         is_listed: request.listed_as.is_some(),
         membership: membership.filter(|_| !has_peers),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::ValueEnum;
 use mds_cli::output;
 use mds_cluster::membership::{Introduction, Objection};
-use mds_cluster::state::EventSetting;
 
 use super::setup::ClusterSetup;
 use crate::backup::NodeBackup;
@@ -51,10 +50,7 @@ fn has_backup(config: &NodeConfig) -> bool {
 
 /// A digest of each cluster-wide option that was given, by the name that a message uses. They are
 /// slow hashes, because passwords are among them.
-pub(super) fn option_digests(
-    setup: &ClusterSetup,
-    events: Option<EventSetting>,
-) -> BTreeMap<String, u64> {
+pub(super) fn option_digests(setup: &ClusterSetup) -> BTreeMap<String, u64> {
     let users = (!setup.users.is_empty()).then_some(&setup.users);
     let given = [
         (
@@ -73,7 +69,7 @@ pub(super) fn option_digests(
         ),
         (
             "notify-keyspace-events",
-            events.map(|events| events.bits.to_string()),
+            setup.events.map(|events| events.bits.to_string()),
         ),
     ];
     let digested = |(name, value): (&str, Option<String>)| {

@@ -456,36 +456,72 @@ fn an_edited_password_and_policy_reach_a_cluster_and_an_older_file_reverts_nothi
 }
 
 #[test]
-fn a_new_node_is_refused_with_a_password_that_the_cluster_has_never_had() {
+fn a_new_node_with_options_that_the_cluster_has_never_had_admits_no_clients() {
     const FIRST: u16 = 75;
     const SECOND: u16 = 76;
-    let root = tempfile::tempdir().unwrap();
-    let first = Node::start(root.path(), FIRST, &["--requirepass", PASSWORD]);
-    first.says("REDIS_URL=");
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
     let token = format!("{}/token", PORT + FIRST);
-    let peer = address(FIRST, 9101);
-    let join = |password| {
-        let options = [
-            "--join",
-            &peer,
-            "--token-file",
-            &token,
-            "--requirepass",
-            password,
-        ];
-        Node::start(root.path(), SECOND, &options)
-    };
-    // A service manager starts it again, which must not turn the password into an edit.
-    for _ in 0..2 {
-        let (code, log) = join("mistyped").ends();
-        let last_line = log.lines().last().unwrap();
-        assert!(
-            code == Some(3) && last_line.contains("has another password"),
-            "{log}"
+    let join = ["--join", &address(FIRST, 9101), "--token-file", &token];
+    let launch = |number, password: &str, user: &str, policy: &str| {
+        let conf = format!(
+            "requirepass \"{password}\"\nuser app on >{user} +@all\nmaxmemory 1mb\n\
+             maxmemory-policy {policy}"
         );
+        fs::write(root.join("redis.conf"), conf).unwrap();
+        let join = if number == SECOND { &join[..] } else { &[] };
+        Node::start(root, number, &[&["redis.conf"], join].concat())
+    };
+    let first = launch(FIRST, PASSWORD, "old", "allkeys-lru");
+    first.says("REDIS_URL=");
+    // A restart must not turn any of them into an edit, or into a known value.
+    for (password, user, policy, option) in [
+        ("mistyped", "old", "allkeys-lru", "requirepass"),
+        (PASSWORD, "new", "allkeys-lru", "user app"),
+        (PASSWORD, "old", "noeviction", "maxmemory"),
+    ] {
+        let second = launch(SECOND, password, user, policy);
+        let refusal = format!("admits no clients. `{option}` conflicts");
+        eventually(|| second.logged().contains(&refusal));
+        assert!(Client::connect(PORT + SECOND).is_err());
     }
-    let second = join(PASSWORD);
+
+    // A value that a command has put into force is no conflict.
+    let change = ["ACL", "SETUSER", "app", "resetpass", ">new"];
+    assert_eq!(logged_in(FIRST).call(&change).unwrap(), "+OK");
+    let second = launch(SECOND, PASSWORD, "new", "allkeys-lru");
     second.says("REDIS_URL=");
+    logged_in(SECOND);
+}
+
+#[test]
+fn an_upgrade_refuses_options_that_are_not_in_force() {
+    const FIRST: u16 = 79;
+    const SECOND: u16 = 69;
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let started = |number, options: &[&str]| {
+        let node = Node::start(root, number, options);
+        node.says("REDIS_URL=");
+        node
+    };
+    let _first = started(FIRST, &["--requirepass", "leaked"]);
+    let token = format!("{}/token", PORT + FIRST);
+    drop(started(
+        SECOND,
+        &["--join", &address(FIRST, 9101), "--token-file", &token],
+    ));
+    // Earlier releases have left no such record.
+    fs::remove_file(root.join(format!("{}/declared-options.json", PORT + SECOND))).unwrap();
+    let (code, log) = Node::start(root, SECOND, &["--requirepass", PASSWORD]).ends();
+    assert!(
+        code == Some(3) && log.contains("`requirepass` conflicts"),
+        "{log}"
+    );
+    let _second = started(
+        SECOND,
+        &["--requirepass", PASSWORD, "--conflicting-options", "apply"],
+    );
     logged_in(SECOND);
 }
 
@@ -512,7 +548,7 @@ fn a_node_that_catches_up_with_edits_of_the_keyspace_events_undoes_none() {
     first.says("until a third node joins");
     drop(first);
     drop(started(FIRST, "Eg"));
-    let _first = started(FIRST, "El");
+    let first = started(FIRST, "El");
     drop(second);
     let (code, log) = launch(SECOND, "Eg").ends();
     assert!(
@@ -521,9 +557,19 @@ fn a_node_that_catches_up_with_edits_of_the_keyspace_events_undoes_none() {
     );
     assert_eq!(events(), "notify-keyspace-events lE");
 
-    assert_eq!(reply(FIRST, "CONFIG SET notify-keyspace-events Eh"), "+OK");
-    let _second = started(SECOND, "El");
-    eventually(|| reply(SECOND, "CONFIG GET notify-keyspace-events") == events());
+    let skipping = [
+        "--notify-keyspace-events",
+        "Eg",
+        "--conflicting-options",
+        "skip",
+    ];
+    Node::start(root.path(), SECOND, &skipping).says("REDIS_URL=");
+    assert_eq!(events(), "notify-keyspace-events lE");
+
+    // The second node then catches up with the later edit, which a third one has replaced.
+    drop(first);
+    let _first = started(FIRST, "Eh");
+    assert_eq!(launch(SECOND, "El").ends().0, Some(3));
     assert_eq!(events(), "notify-keyspace-events hE");
 }
 

@@ -2,14 +2,12 @@
 //!
 //! **Invariants**
 //!
-//! 1. A `volatile` policy is turned on only when the cluster is created, or by an edit. Releases up
-//!    to 0.4.0 accepted the option and evicted nothing, so an upgrade with the same options must
-//!    not begin to delete keys.
-//! 2. Options make no database evict where a command has removed its limit or set a cap. Of any
-//!    other limit of a command, an edit may end the eviction of keys without a TTL, or all
-//!    eviction, and raise the size. Only a single node also lowers it. An edit that asks for more
-//!    is [overruled](Plan::overruled).
-//! 3. Leaving the options out removes the limits that they have set.
+//! 1. Options begin to evict only when the cluster is created, or by an edit. Releases up to 0.4.0
+//!    accepted a `volatile` policy and evicted nothing, so an upgrade must not delete keys.
+//! 2. An edit makes no database evict more than a command has allowed, except that a single node
+//!    can lower a size. It may always evict less.
+//! 3. Leaving the options out removes the limits that they have set. The cluster remembers which
+//!    databases had none then.
 
 use mds_cluster::ClusterView;
 use mds_node::front::Errand;
@@ -17,8 +15,14 @@ use mds_runtime::NodeHandle;
 use mds_types::EvictionPolicy;
 use mds_types::database::DATABASE_COUNT;
 
-use super::change;
-use crate::option_history::LEFT_OUT;
+use super::{UNSETTLED, change};
+use crate::option_history::{self, Change, History, LEFT_OUT};
+
+/// The name of both options in the [`History`].
+pub(super) const OPTION: &str = "maxmemory";
+
+/// The name under which it has a bit for each database that was exempt from the last eviction.
+const EXEMPT: &str = "databases without maxmemory";
 
 const KEPT: &str = "the cluster keeps the size limits of its databases, which differ from \
     maxmemory and maxmemory-policy: change them with `mydatastore database`";
@@ -46,12 +50,7 @@ impl Limits {
         })
     }
 
-    /// Whether any database has the limit that they ask for.
-    pub(super) fn are_in_force(self, view: &ClusterView) -> bool {
-        (0..DATABASE_COUNT).any(|database| view.limit_of(database) == self.limit())
-    }
-
-    pub(super) fn decode(value: u64) -> Option<Limits> {
+    fn decode(value: u64) -> Option<Limits> {
         (value & 1 != 0).then(|| Limits {
             bytes_max: (value & 4 != 0).then_some(value >> 3),
             is_volatile: value & 2 != 0,
@@ -68,38 +67,144 @@ impl Limits {
     }
 }
 
+/// In a larger cluster, commands have set the limits. They stay when it shrinks to one node.
+pub(super) fn has_always_been_alone(view: &ClusterView) -> bool {
+    view.members.len() == 1 && !view.has_lost_members
+}
+
+fn databases_with(limit: Limit, view: &ClusterView) -> impl Iterator<Item = u8> {
+    (0..DATABASE_COUNT).filter(move |database| view.limit_of(*database) == limit)
+}
+
+/// Whether most databases have this limit. Commands may have given the others their own.
+fn is_in_force(limit: Limit, view: &ClusterView) -> bool {
+    2 * databases_with(limit, view).count() > DATABASE_COUNT.into()
+}
+
+/// A bit for each database that a command has exempted from eviction, while options set `replaced`.
+fn exempt_databases(replaced: Limit, view: &ClusterView) -> u64 {
+    if replaced.is_none() {
+        return option_history::latest(&view.declarations, EXEMPT).unwrap_or(0);
+    }
+    databases_with(None, view).fold(0, |bits, database| bits | (1 << database))
+}
+
 /// The limits to change, and the part of the options that has no effect.
 #[derive(PartialEq, Debug, Default)]
 pub(super) struct Plan {
     changes: Vec<(u8, Limit)>,
-    /// The databases that keep another limit than the options ask for.
-    kept: Vec<u8>,
-    /// Whether the options ask for `volatile-lru`, which no database uses.
-    is_turned_off: bool,
+    /// The databases on which a command overrules the edit.
+    overruled: Vec<u8>,
+    /// Whether the options are neither known, nor an edit, nor in force.
+    is_unsettled: bool,
+    /// If eviction ends: the [`exempt_databases`].
+    exempt: Option<u64>,
 }
 
 impl Plan {
-    /// Names the databases on which an edit would not take its whole effect.
-    pub(super) fn overruled(&self) -> Option<String> {
-        let databases = Vec::from_iter(self.kept.iter().map(u8::to_string));
-        (!databases.is_empty()).then(|| {
-            format!(
-                "the edit would evict keys that a command has protected, in these databases: {}",
-                databases.join(", ")
-            )
-        })
-    }
-
-    pub(super) fn warning(&self) -> Option<&'static str> {
-        if self.kept.is_empty() {
-            self.is_turned_off.then_some(NOT_TURNED_ON)
-        } else {
-            Some(KEPT)
+    /// Gives every database the limit of the options, whatever commands have set.
+    pub(super) fn for_all(limits: Option<Limits>, view: &ClusterView) -> Plan {
+        let Some(wanted) = limits.map(Limits::limit) else {
+            return Plan::default();
+        };
+        let differing = (0..DATABASE_COUNT).filter(|database| view.limit_of(*database) != wanted);
+        Plan {
+            changes: differing.map(|database| (database, wanted)).collect(),
+            ..Plan::default()
         }
     }
 
-    /// Changes the limits through a node that serves.
-    pub(super) async fn apply(self, handle: &NodeHandle) -> Result<(), String> {
+    /// What the options change without undoing a command. `last`: those of the node's last start.
+    pub(super) fn of(
+        limits: Option<Limits>,
+        change: Change,
+        last: Option<u64>,
+        view: &ClusterView,
+    ) -> Plan {
+        if change == Change::Edit {
+            // Another node may have applied an edit that this one has never started with.
+            let replaced = option_history::latest(&view.declarations, OPTION).or(last);
+            let replaced = replaced.and_then(Limits::decode).and_then(Limits::limit);
+            return Plan::of_edit(limits, replaced, view);
+        }
+        let Some(given) = limits else {
+            return Plan::default();
+        };
+        if given.limit().is_none() && has_always_been_alone(view) {
+            return Plan::for_all(limits, view);
+        }
+        let was_never_turned_on =
+            change == Change::First && given.is_volatile && view.bounds.is_empty();
+        Plan {
+            is_unsettled: change != Change::Known
+                && !is_in_force(given.limit(), view)
+                && !was_never_turned_on,
+            ..Plan::default()
+        }
+    }
+
+    fn of_edit(limits: Option<Limits>, replaced: Limit, view: &ClusterView) -> Plan {
+        let exempt = exempt_databases(replaced, view);
+        let Some(wanted @ (bytes, policy)) = limits.and_then(Limits::limit) else {
+            let mut plan = Plan::for_all(limits, view);
+            if limits.is_none() && replaced.is_some() {
+                let ended = databases_with(replaced, view).map(|database| (database, None));
+                plan.changes = ended.collect();
+            }
+            plan.exempt = replaced.map(|_| exempt);
+            return plan;
+        };
+        let is_only_resized = replaced.is_some_and(|(_, old_policy)| old_policy == policy)
+            && (is_in_force(replaced, view) || is_in_force(Some(wanted), view));
+        let mut plan = Plan::default();
+        for database in 0..DATABASE_COUNT {
+            let present = view.limit_of(database);
+            let is_exempt = exempt >> database & 1 == 1 || view.size_caps.contains_key(&database);
+            let applied = match present {
+                None if is_exempt => None,
+                Some(own @ (own_bytes, own_policy)) if Some(own) != replaced => {
+                    let may_lower = has_always_been_alone(view) && own_policy == policy;
+                    let bytes = if may_lower {
+                        bytes
+                    } else {
+                        bytes.max(own_bytes)
+                    };
+                    let is_volatile = policy == EvictionPolicy::Volatile;
+                    Some((bytes, if is_volatile { policy } else { own_policy }))
+                }
+                _ => Some(wanted),
+            };
+            if applied != present {
+                plan.changes.push((database, applied));
+            }
+            // A new size does not concern a database that has another policy.
+            let has_other_policy = applied.is_none_or(|(_, own_policy)| own_policy != policy);
+            if applied != Some(wanted) && !(is_only_resized && has_other_policy) {
+                plan.overruled.push(database);
+            }
+        }
+        plan
+    }
+
+    /// Why the options cannot take effect, if they cannot.
+    pub(super) fn conflict(&self) -> Option<String> {
+        if self.overruled.is_empty() {
+            return self.is_unsettled.then(|| UNSETTLED.to_owned());
+        }
+        let databases = Vec::from_iter(self.overruled.iter().map(u8::to_string));
+        Some(format!(
+            "the edit would evict keys that a command has protected, in these databases: {}",
+            databases.join(", ")
+        ))
+    }
+
+    /// Changes the limits through a node that serves. Says so if some differ from the options.
+    pub(super) async fn apply(
+        self,
+        limits: Option<Limits>,
+        history: &mut History,
+        handle: &NodeHandle,
+    ) -> Result<Option<&'static str>, String> {
         for (database, limit) in self.changes {
             let errand = Errand::SetBound {
                 database,
@@ -108,136 +213,37 @@ impl Plan {
             };
             change(handle, &format!("limit database {database}"), errand).await?;
         }
-        Ok(())
-    }
-}
-
-/// What the options have asked for before this start.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum LastStart {
-    /// There is no record of it.
-    Unknown,
-    Without,
-    With(Limits),
-}
-
-impl LastStart {
-    pub(super) fn of(limits: Option<Limits>) -> LastStart {
-        limits.map_or(LastStart::Without, LastStart::With)
-    }
-
-    fn limit(self) -> Limit {
-        match self {
-            LastStart::With(limits) => limits.limit(),
-            LastStart::Unknown | LastStart::Without => None,
+        if let Some(exempt) = self.exempt {
+            history.remark(EXEMPT, exempt);
         }
-    }
-}
-
-/// What the options change, without undoing a command.
-pub(super) fn plan(
-    limits: Option<Limits>,
-    last: LastStart,
-    view: &ClusterView,
-    is_founder: bool,
-) -> Plan {
-    match limits {
-        Some(limits) => plan_with_options(limits, last, view, is_founder),
-        None => plan_without_options(last, view),
-    }
-}
-
-/// Gives every database the limit of the options, whatever commands have set.
-pub(super) fn plan_for_all(limits: Option<Limits>, view: &ClusterView) -> Plan {
-    let wanted = limits.and_then(Limits::limit);
-    let differing = (0..DATABASE_COUNT).filter(|database| view.limit_of(*database) != wanted);
-    Plan {
-        changes: differing.map(|database| (database, wanted)).collect(),
-        ..Plan::default()
-    }
-}
-
-fn plan_without_options(last: LastStart, view: &ClusterView) -> Plan {
-    let was_set =
-        |database: &u8| last.limit().is_some() && view.limit_of(*database) == last.limit();
-    Plan {
-        changes: (0..DATABASE_COUNT)
-            .filter(was_set)
-            .map(|database| (database, None))
-            .collect(),
-        ..Plan::default()
-    }
-}
-
-fn plan_with_options(
-    limits: Limits,
-    last: LastStart,
-    view: &ClusterView,
-    is_founder: bool,
-) -> Plan {
-    let is_repeated = last == LastStart::With(limits);
-    let is_edited = last != LastStart::Unknown && !is_repeated;
-    let replaced = last.limit();
-    let may_begin_volatile = is_founder || is_edited;
-    // In a larger cluster, commands have set the limits. They stay when it shrinks to one node.
-    let has_always_been_alone = view.members.len() == 1 && !view.has_lost_members;
-    let mut plan = Plan::default();
-    for database in 0..DATABASE_COUNT {
-        let present = view.limit_of(database);
-        let volatile = present.filter(|(_, policy)| *policy == EvictionPolicy::Volatile);
-        let wanted = match limits.limit() {
-            limit if !limits.is_volatile => limit,
-            Some(limit) if may_begin_volatile || volatile.is_some() => Some(limit),
-            _ => volatile,
+        let Some(limits) = limits else {
+            return Ok(None);
         };
-        if wanted == present {
-            continue;
+        let view = handle.view();
+        let following = databases_with(limits.limit(), &view).count();
+        if following == 0 {
+            history.withhold(OPTION);
         }
-        let follows_options = present == replaced && !view.size_caps.contains_key(&database);
-        let applied = match present.zip(wanted) {
-            _ if is_founder => wanted,
-            _ if has_always_been_alone && (last == LastStart::Unknown || wanted.is_none()) => {
-                wanted
-            }
-            _ if !is_edited => present,
-            _ if follows_options || wanted.is_none() => wanted,
-            // A command has set this limit.
-            Some(((bytes, policy), (new_bytes, new_policy))) => Some((
-                if has_always_been_alone && policy == new_policy {
-                    new_bytes
-                } else {
-                    bytes.max(new_bytes)
-                },
-                if limits.is_volatile {
-                    new_policy
-                } else {
-                    policy
-                },
-            )),
-            None => present,
-        };
-        if applied != present {
-            plan.changes.push((database, applied));
-        }
-        if applied != wanted {
-            plan.kept.push(database);
-        }
+        Ok(if following == usize::from(DATABASE_COUNT) {
+            None
+        } else if limits.is_volatile && view.bounds.is_empty() {
+            Some(NOT_TURNED_ON)
+        } else {
+            Some(KEPT)
+        })
     }
-    plan.is_turned_off = limits.is_volatile
-        && limits.bytes_max.is_some()
-        && !may_begin_volatile
-        && view.volatile_databases.is_empty();
-    plan
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use mds_cluster::state::Declaration;
     use mds_cluster::{MemberStage, MemberView};
     use mds_types::{IncarnationId, MemberInfo, NodeId};
+    use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;
-
-    const WANTED: Limit = Some((500, EvictionPolicy::Volatile));
 
     fn cluster(members: u64) -> ClusterView {
         let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
@@ -261,96 +267,123 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_edit_changes_the_limits_of_a_cluster_that_no_command_has_overruled() {
-        let all_keys = |bytes_max| Limits {
+    fn all_keys(bytes_max: Option<u64>) -> Limits {
+        Limits {
             bytes_max,
             is_volatile: false,
-        };
-        let last = LastStart::With(all_keys(Some(100)));
-        let mut view = cluster(3);
-        view.bounds = [(2, 100), (3, 900)].into();
-        let planned = |limits| plan_with_options(limits, last, &view, false);
-        assert_eq!(planned(all_keys(Some(100))).changes, []);
-        assert_eq!(planned(all_keys(None)).changes, [(2, None), (3, None)]);
-        let resized = planned(volatile(Some(500)));
-        let only_policy = Some((900, EvictionPolicy::Volatile));
-        assert_eq!(resized.changes, [(2, WANTED), (3, only_policy)]);
-        assert_eq!(resized.warning(), Some(KEPT));
-        assert!(resized.overruled().unwrap().contains(": 0, 1, 3, 4, "));
-        assert_eq!(planned(all_keys(None)).overruled(), None);
-        let raised = all_keys(Some(1_000));
-        assert_eq!(
-            planned(raised).changes,
-            [(2, raised.limit()), (3, raised.limit())]
-        );
+        }
+    }
+
+    /// Its options have made each database a cache of 100 bytes.
+    fn cache(members: u64) -> ClusterView {
+        let mut view = cluster(members);
+        view.bounds = (0..DATABASE_COUNT)
+            .map(|database| (database, 100))
+            .collect();
+        view
+    }
+
+    fn edit(from: Option<Limits>, to: Option<Limits>, view: &ClusterView) -> Plan {
+        Plan::of(to, Change::Edit, Some(Limits::encode(from)), view)
+    }
+
+    fn edit_of_cache(to: Limits, view: &ClusterView) -> Plan {
+        edit(Some(all_keys(Some(100))), Some(to), view)
+    }
+
+    /// `None` if the database is left as it is.
+    fn change_of(plan: &Plan, database: u8) -> Option<(u8, Limit)> {
+        let mut changes = plan.changes.iter().copied();
+        changes.find(|(changed, _)| *changed == database)
     }
 
     #[test]
-    fn without_an_edit_only_a_new_cluster_begins_to_evict_keys_with_a_ttl() {
-        let setup = volatile(Some(500));
+    fn an_edit_evicts_no_more_than_a_command_has_allowed() {
+        let mut view = cache(3);
+        view.bounds.insert(3, 900);
+        view.bounds.remove(&4);
+
+        let ended = edit_of_cache(all_keys(None), &view);
+        assert_eq!((ended.changes.len(), ended.conflict()), (15, None));
+
+        let confined = edit_of_cache(volatile(Some(500)), &view);
+        let with_ttl = |bytes| Some((bytes, EvictionPolicy::Volatile));
+        assert_eq!(change_of(&confined, 2), Some((2, with_ttl(500))));
+        assert_eq!(change_of(&confined, 3), Some((3, with_ttl(900))));
+        assert_eq!(change_of(&confined, 4), None);
+        assert_eq!(confined.overruled, [3, 4]);
+
+        let raised = edit_of_cache(all_keys(Some(1_000)), &view);
+        assert_eq!((raised.changes.len(), raised.conflict()), (15, None));
+        assert_eq!(edit_of_cache(all_keys(Some(500)), &view).overruled, [3]);
+
+        view.members = cluster(1).members;
+        let lowered = edit_of_cache(all_keys(Some(500)), &view);
+        assert_eq!((lowered.changes.len(), lowered.conflict()), (15, None));
+        view.has_lost_members = true;
+        assert_eq!(edit_of_cache(all_keys(Some(500)), &view).overruled, [3]);
+    }
+
+    #[test]
+    fn an_edit_that_commands_have_overruled_everywhere_is_a_conflict() {
         for members in [1, 3] {
-            let view = cluster(members);
-            let all = Vec::from_iter((0..DATABASE_COUNT).map(|database| (database, WANTED)));
-            assert_eq!(
-                plan_with_options(setup, LastStart::Unknown, &view, true).changes,
-                all
-            );
-            let existing = plan_with_options(setup, LastStart::Unknown, &view, false);
-            assert_eq!(
-                (existing.warning(), existing.changes),
-                (Some(NOT_TURNED_ON), vec![])
-            );
+            let plan = edit_of_cache(all_keys(Some(200)), &cluster(members));
+            assert_eq!((plan.changes.len(), plan.overruled.len()), (0, 16));
         }
     }
 
     #[test]
-    fn a_single_node_resizes_volatile_limits_and_turns_no_other_into_one() {
-        let mut view = cluster(1);
-        view.bounds = [(2, 500), (3, 900), (4, 500)].into();
-        view.volatile_databases = [2, 3].into();
-        let changes = |bytes_max| {
-            plan_with_options(volatile(bytes_max), LastStart::Unknown, &view, false).changes
-        };
-        assert_eq!(changes(Some(500)), [(3, WANTED), (4, None)]);
-        assert_eq!(changes(None), [(4, None)]);
-        let mut survivor = view.clone();
-        survivor.has_lost_members = true;
-        assert_eq!(
-            plan_with_options(volatile(None), LastStart::Unknown, &survivor, false).warning(),
-            Some(KEPT)
-        );
-        view.members = cluster(3).members;
-        let member = plan_with_options(volatile(Some(500)), LastStart::Unknown, &view, false);
-        assert_eq!((member.warning(), member.changes), (Some(KEPT), vec![]));
+    fn an_edit_that_another_node_has_applied_in_an_upgrade_changes_nothing() {
+        let mut view = cache(3);
+        view.bounds.remove(&3);
+        let plan = edit(Some(all_keys(Some(50))), Some(all_keys(Some(100))), &view);
+        assert_eq!(plan, Plan::default());
     }
 
     #[test]
-    fn a_restart_resumes_no_eviction_and_deleted_options_end_theirs() {
-        let limits = Limits {
-            bytes_max: Some(100),
-            is_volatile: false,
-        };
-        let last = LastStart::With(limits);
-        let mut view = cluster(1);
-        view.bounds = [(2, 100), (3, 900)].into();
-        let repeated = plan_with_options(limits, last, &view, false);
-        assert_eq!(repeated.changes, []);
-        assert_eq!(repeated.warning(), Some(KEPT));
-        assert_eq!(plan_without_options(last, &view).changes, [(2, None)]);
-        assert_eq!(plan_without_options(LastStart::Without, &view).changes, []);
+    fn a_database_stays_exempt_while_the_options_are_left_out() {
+        let limits = Some(all_keys(Some(100)));
+        let mut view = cache(1);
+        view.bounds.insert(2, 900);
+        view.bounds.remove(&3);
+        let ended = edit(limits, None, &view);
+        assert_eq!((ended.changes.len(), change_of(&ended, 2)), (14, None));
+
+        view.bounds.clear();
+        view.size_caps.insert(4, 900);
+        Arc::make_mut(&mut view.declarations).add(&[Declaration {
+            option: xxh3_64(EXEMPT.as_bytes()),
+            value: ended.exempt.unwrap(),
+        }]);
+        let resumed = edit(None, limits, &view);
+        assert_eq!((resumed.changes.len(), resumed.overruled), (14, vec![3, 4]));
     }
 
     #[test]
-    fn an_edit_makes_no_database_evict_that_a_command_has_protected() {
+    fn without_an_edit_no_database_begins_to_evict() {
         for members in [1, 3] {
-            let mut view = cluster(members);
-            view.size_caps.insert(4, 900);
-            let changes = |last| plan_with_options(volatile(Some(500)), last, &view, false).changes;
-            assert_eq!(changes(LastStart::With(volatile(Some(100)))), []);
-            let added = changes(LastStart::Without);
-            assert!(added.contains(&(3, WANTED)) && !added.contains(&(4, WANTED)));
+            let mut view = cache(members);
+            view.bounds.remove(&3);
+            let is_conflict = |limits, change, view: &ClusterView| {
+                let plan = Plan::of(Some(limits), change, None, view);
+                assert_eq!(plan.changes, []);
+                plan.conflict().is_some()
+            };
+            assert!(!is_conflict(all_keys(Some(100)), Change::First, &view));
+            assert!(!is_conflict(all_keys(Some(200)), Change::Known, &view));
+            assert!(is_conflict(all_keys(Some(200)), Change::First, &view));
+            assert!(is_conflict(volatile(Some(100)), Change::Unsettled, &view));
+            view.bounds.clear();
+            assert!(!is_conflict(volatile(Some(100)), Change::First, &view));
+            assert!(is_conflict(all_keys(Some(100)), Change::First, &view));
         }
+    }
+
+    #[test]
+    fn noeviction_is_never_ignored_without_a_record_of_it() {
+        let plan = |members| Plan::of(Some(all_keys(None)), Change::First, None, &cache(members));
+        assert_eq!(plan(1).changes.len(), 16);
+        assert!(plan(3).conflict().is_some());
     }
 
     #[test]
