@@ -72,7 +72,7 @@ pub struct PlanArgs {
     /// Give each node the zone of its setting
     #[arg(long)]
     rezone: bool,
-    /// Number of replicas of each key (N), or one for each region [default: unchanged]
+    /// Number of replicas of each key (N), or one for each region [default: as for `join`]
     #[arg(long, value_name = "N")]
     n: Option<ReplicasValue>,
     /// Read quorum (R) [default: unchanged, or a majority with --n]
@@ -255,7 +255,8 @@ fn weight_of(text: &str) -> Result<(String, u32), String> {
 
 /// Runs `plan`.
 pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
-    let body = args.allow.added_to(RingChangeBody {
+    let client = args.ask.node.client()?;
+    let mut body = args.allow.added_to(RingChangeBody {
         join: args.join.clone(),
         leave: args.leave.clone(),
         remove: args.remove.clone(),
@@ -269,6 +270,9 @@ pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
         allow_inconsistent: args.allow_inconsistent,
         ..asking("change")
     });
+    if body.n.is_none() && !body.join.is_empty() {
+        body.n = grown_n(&client, &body)?;
+    }
     if args.apply.is_some() {
         return run(body, &args.ask);
     }
@@ -277,7 +281,7 @@ pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
             "--wait and --request need --apply: a plan alone changes nothing",
         ));
     }
-    crate::plan::show(&args.ask.node.client()?, &body, args.ask.node.json)
+    crate::plan::show(&client, &body, args.ask.node.json)
 }
 
 /// Runs `join`.
@@ -285,7 +289,13 @@ pub fn join(args: &JoinArgs) -> Result<(), Failure> {
     let client = args.joining.short.ask.node.client()?;
     let n = match &args.n {
         Some(n) => Some(n.clone()),
-        None => grown_n(&client, &args.joining.nodes)?,
+        None => {
+            let join = RingChangeBody {
+                nodes: args.joining.nodes.clone(),
+                ..asking("join")
+            };
+            grown_n(&client, &join)?
+        }
     };
     of_nodes("join", &args.joining, n)?;
     if !args.joining.short.dry_run {
@@ -294,8 +304,8 @@ pub fn join(args: &JoinArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The usual N, if the ring has been too small for it until these nodes join.
-fn grown_n(client: &Client, joining: &[String]) -> Result<Option<ReplicasValue>, Failure> {
+/// The usual N, if the ring has been too small for it until this change.
+fn grown_n(client: &Client, change: &RingChangeBody) -> Result<Option<ReplicasValue>, Failure> {
     let usual = ClusterConfig::default().replicas;
     let ring: RingBody = client.get("/v1/ring")?;
     let holders = ring.members.iter().filter(|member| member.weight > 0);
@@ -303,12 +313,9 @@ fn grown_n(client: &Client, joining: &[String]) -> Result<Option<ReplicasValue>,
     if ring.n >= usual || before >= usual.into() || !ring.regions.is_empty() {
         return Ok(None);
     }
-    let join = RingChangeBody {
-        nodes: joining.to_vec(),
-        ..asking("join")
-    };
+    let joining = change.nodes.len() + change.join.len();
     // Only a plan knows zones and weights. It fails for a node that is about to become a member.
-    let after = crate::plan::ask(client, &join).map_or(before + joining.len(), |plan| {
+    let after = crate::plan::ask(client, change).map_or(before + joining, |plan| {
         let holders = plan.nodes.iter().filter(|node| node.weight > Some(0));
         holders.count()
     });

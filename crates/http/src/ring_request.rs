@@ -9,7 +9,7 @@ use axum::body::Body;
 use mds_cluster::state::{PlannedChange, Quorums, RingChange};
 use mds_cluster::{ClusterView, MemberStage, RingRequest};
 use mds_health::zone_label;
-use mds_types::{NodeId, Replication, TopologyVersion};
+use mds_types::{NodeId, Quorum, Replication, TopologyVersion};
 
 use super::admin;
 use super::bodies::{NodesValue, RingChangeBody, ZONE_PREFIX};
@@ -194,11 +194,23 @@ fn quorums(view: &ClusterView, asked: &RingChangeBody) -> Result<Quorums, String
     let n = asked.n.clone().map(|replicas| replicas.0);
     let r = asked.r.map(|quorum| quorum.0);
     let w = asked.w.map(|quorum| quorum.0);
+    let present = config.quorums();
     Ok(match n {
         // The R and W of a smaller N would let reads miss acknowledged writes.
-        Some(n @ Replication::Count(_)) => Quorums::new(n, r, w),
-        n => config.quorums().changed(n, r, w),
+        Some(n @ Replication::Count(count)) if n != present.n() => {
+            let r_for_w = overlapping(count, w);
+            let w_for_r = overlapping(count, r);
+            Quorums::new(n, r.or(r_for_w), w.or(w_for_r))
+        }
+        n => present.changed(n, r, w),
     })
+}
+
+/// The quorum that overlaps the other one among `n` replicas, if a majority would not.
+fn overlapping(n: u8, other: Option<Quorum>) -> Option<Quorum> {
+    let other = other?.count()?;
+    let needed = n.checked_sub(other.checked_sub(1)?)?;
+    (needed > other).then_some(Quorum::Count(needed))
 }
 
 /// The member of this name or id.

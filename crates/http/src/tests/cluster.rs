@@ -165,6 +165,7 @@ fn a_change_of_the_ring_is_asked_for_by_name_and_shown() {
     post(json!({"action": "quorums", "w": 3, "request": "3"}));
     post(json!({"action": "quorums", "n": "us=3,eu=2", "r": "local", "request": "4"}));
     post(json!({"action": "quorums", "n": 5, "request": "5"}));
+    post(json!({"action": "quorums", "n": 5, "r": 1, "request": "6"}));
     let regions = "us=3,eu=2".parse().unwrap();
     let asked = served.database.ring_asked();
     let expected = [
@@ -179,6 +180,7 @@ fn a_change_of_the_ring_is_asked_for_by_name_and_shown() {
         RingRequest::ChangeQuorums(Quorums::of(3, 2, 3)),
         RingRequest::ChangeQuorums(Quorums::new(regions, Some(mds_types::Quorum::Local), None)),
         RingRequest::ChangeQuorums(Quorums::of(5, 3, 3)),
+        RingRequest::ChangeQuorums(Quorums::of(5, 1, 5)),
     ];
     assert_eq!(
         asked.iter().map(|(_, ask)| ask.clone()).collect::<Vec<_>>(),
