@@ -33,11 +33,13 @@ pub(super) fn split_secret_option(word: OsString) -> Vec<OsString> {
     }
 }
 
-/// A message without the secrets of those words of the command line that it quotes. A secret that
-/// is a word by itself is left alone, because it may be as common as `a`, and no error quotes it.
+/// A message without the secrets of those arguments and variables that it quotes. A secret that is
+/// a word by itself is left alone, because it may be as common as `a`, and no error quotes it.
 pub(super) fn without_secrets(message: &str, words: &[OsString]) -> String {
     let mut message = message.to_owned();
-    for word in words {
+    let variables = std::env::vars_os();
+    let own = variables.filter(|(name, _)| name.as_encoded_bytes().starts_with(b"MYDATASTORE_"));
+    for word in words.iter().cloned().chain(own.map(|(_, value)| value)) {
         let word = word.as_encoded_bytes();
         let Some(secret) = secret_in(word) else {
             continue;
@@ -120,6 +122,12 @@ fn secret_in(word: &[u8]) -> Option<Range<usize>> {
         Some((RENAME_OPTION, _)) => {
             Some(word.iter().rposition(|byte| *byte == b' ')? + 1..word.len())
         }
+        Some((b"--user", _)) => {
+            let rule = word.windows(2).position(|signs| signs == b" >")?;
+            Some(rule + 2..word.len())
+        }
+        // An address without a scheme.
+        _ if word.starts_with(b":") => Some(1..word.iter().rposition(|byte| *byte == b'@')?),
         _ => password_of_url(word),
     }
 }

@@ -56,7 +56,7 @@ impl NodeConfig {
             format!(
                 "peer_listen is {listen}, which is only reachable from this machine, but the seeds \
                  include {seed}: other machines will consider this node dead. Set peer_listen to \
-                 0.0.0.0:{port}, and peer_advertise to this host's name with that port"
+                 0.0.0.0:{port}, peer_advertise to this host's name with that port, and tls_nodes"
             )
         })
     }

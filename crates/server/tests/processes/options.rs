@@ -51,10 +51,20 @@ fn an_error_quotes_no_secret_of_the_command_line() {
         &["start", url],
         &["status", "--requirepass hunter2"],
         &["serve", "--rename-command CONFIG hunter2"],
+        &["start", "--user app on >hunter2"],
     ] {
         let (code, said) = refusal(words);
         assert_eq!(code, Some(2), "{words:?}: {said}");
         assert!(!said.contains("hunter2"), "{words:?}: {said}");
+    }
+    for node in ["http://me:hunter2@127.0.0.1:1", ":hunter2@127.0.0.1:1"] {
+        let mut status = program();
+        let output = status.arg("status").env("MYDATASTORE_NODE", node).output();
+        let said = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert!(
+            said.contains("error") && !said.contains("hunter2"),
+            "{said}"
+        );
     }
 }
 
@@ -131,7 +141,12 @@ fn the_third_node_that_joins_brings_three_copies() {
                 .args(["--seeds", &at(lab.peer_port(1))])
                 .stderr(Stdio::null()),
         ));
-        lab.eventually(&[1], &["join", &format!("node-{node}"), "--wait"]);
+        let name = format!("node-{node}");
+        let plan = ["plan", "--join", &name];
+        lab.eventually(&[1], &plan);
+        let shown = String::from_utf8(lab.client(&[1], &plan).stdout).unwrap();
+        assert_eq!(shown.contains("--n 3"), node == 3, "{shown}");
+        lab.eventually(&[1], &["join", &name, "--wait"]);
         let config = &lab.status(1)["config"];
         assert_eq!(["n", "r", "w"].map(|name| &config[name]), quorums);
     }
