@@ -112,13 +112,17 @@ impl Needs {
     }
 }
 
-/// Whether a text has a call like `redis.call(` or `pcall(redis.call,` that no quote follows.
+/// Whether a text has a call like `redis.call(` or `pcall(redis.call,` that no quote follows, or
+/// gives that function a name which does not end like this.
 fn has_computed_call(text: &[u8]) -> bool {
     memchr::memmem::find_iter(text, b"call").any(|at| {
-        let [b'(' | b',', rest @ ..] = text[at + "call".len()..].trim_ascii_start() else {
-            return false;
-        };
-        !matches!(rest.trim_ascii_start().first(), Some(b'"' | b'\''))
+        let (before, after) = text.split_at(at + "call".len());
+        if let [b'(' | b',', rest @ ..] = after.trim_ascii_start() {
+            return !matches!(rest.trim_ascii_start().first(), Some(b'"' | b'\''));
+        }
+        let (before, name) = split_name(before);
+        let assigned = before.trim_ascii_end().strip_suffix(b"=");
+        name.contains(&b'.') && assigned.is_some_and(|to| !to.trim_ascii_end().ends_with(b"call"))
     })
 }
 
@@ -189,6 +193,7 @@ mod tests {
         for (text, asks) in [
             ("return redis.call(unpack(ARGV))", true),
             ("pcall(redis.call, ARGV[1])", true),
+            ("local c = redis.call; c(ARGV[1])", true),
             (
                 "local rcall = redis.call rcall ( 'set', 'k', ARGV[1])",
                 false,
