@@ -55,8 +55,6 @@ pub struct Finished {
     pub pause_ms: u64,
     /// The fences, which stay.
     pub fences: Vec<Fence>,
-    /// A sentence for each master whose fence ends when it restarts.
-    pub warnings: Vec<String>,
 }
 
 /// Checks that an import follows these servers, or others with the same replication streams.
@@ -208,16 +206,6 @@ pub fn finish(
     };
     let (report, stopped_ms) = prepare().map_err(|error| undo(&mut session, masters, error))?;
     let fences = session.note().fences.clone();
-    let mut warnings = Vec::new();
-    for master in masters.iter_mut().filter(|_| options.fences) {
-        if let Err(error) = fence::store(master) {
-            let address = &master.connection.address;
-            warnings.push(format!(
-                "{address} accepts writes again if it restarts, so stop it for good. It cannot \
-                 store the fence: {error}"
-            ));
-        }
-    }
     let again = format!(". Run `import finish` again.{}", fence::advice(&fences));
     session
         .finish(&[], &mut [])
@@ -227,7 +215,6 @@ pub fn finish(
         report,
         pause_ms,
         fences,
-        warnings,
     })
 }
 

@@ -1,10 +1,7 @@
 //! Makes the masters of a source refuse writes during a cut-over.
 //!
-//! **Invariants**
-//!
-//! 1. Their old settings are in the import's note before the first is changed, and until all are
-//!    restored. So another command can lift the fence of one that was killed.
-//! 2. The fence is [stored](store) in their configuration files only when the cut-over is certain.
+//! **Invariant**: their old settings are in the import's note before the first is changed, and
+//! until all are restored. So another command can lift the fence of one that was killed.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +12,7 @@ use crate::{Error, Result, Session};
 const REPLICAS: &str = "min-replicas-to-write";
 const LAG: &str = "min-replicas-max-lag";
 
-/// No master has so many replicas. It is added to the master's own setting, which a node that
-/// takes over the configuration file needs.
+/// No master has so many replicas.
 const FENCE_REPLICAS: i64 = 9999;
 
 /// Any lag but 0, which disables the check.
@@ -28,28 +24,6 @@ pub struct Fence {
     address: String,
     replicas: i64,
     lag_s: i64,
-}
-
-/// Whether this value of `min-replicas-to-write` is a fence.
-pub fn is_fence(replicas: i64) -> bool {
-    replicas >= FENCE_REPLICAS
-}
-
-/// The user's own `min-replicas-to-write`, from a value that may be a fence.
-pub fn own_setting(replicas: i64) -> i64 {
-    if is_fence(replicas) {
-        replicas - FENCE_REPLICAS
-    } else {
-        replicas
-    }
-}
-
-/// Makes a server's present settings outlast its restart.
-///
-/// # Errors
-/// It has no configuration file, may not write that, or forbids the command.
-pub fn store(server: &mut Master) -> Result<()> {
-    server.call(&["CONFIG", "REWRITE"]).map(drop)
 }
 
 fn get(master: &mut Master, name: &str) -> Result<i64> {
@@ -85,7 +59,7 @@ pub(crate) fn raise(session: &mut Session<'_>, masters: &mut [Master]) -> Result
     let mut fences = Vec::new();
     for (number, master) in masters.iter_mut().enumerate() {
         let (replicas, lag_s) = match (get(master, REPLICAS)?, session.note().fences.get(number)) {
-            (FENCE_REPLICAS.., Some(earlier)) => (earlier.replicas, earlier.lag_s),
+            (FENCE_REPLICAS, Some(earlier)) => (earlier.replicas, earlier.lag_s),
             (replicas, _) => (replicas, get(master, LAG)?),
         };
         let address = master.connection.address.clone();
@@ -96,17 +70,10 @@ pub(crate) fn raise(session: &mut Session<'_>, masters: &mut [Master]) -> Result
         });
     }
     session.amend(|note| note.fences.clone_from(&fences))?;
-    masters
-        .iter_mut()
-        .zip(fences)
-        .try_for_each(|(master, fence)| {
-            set(
-                master,
-                REPLICAS,
-                FENCE_REPLICAS + own_setting(fence.replicas),
-            )?;
-            set(master, LAG, FENCE_LAG_S)
-        })
+    masters.iter_mut().try_for_each(|master| {
+        set(master, REPLICAS, FENCE_REPLICAS)?;
+        set(master, LAG, FENCE_LAG_S)
+    })
 }
 
 /// Restores the settings of all masters that are still fenced.
@@ -120,7 +87,7 @@ pub fn lift(fences: &[Fence], masters: &mut [Master]) -> Result<()> {
             .find(|it| it.connection.address == fence.address);
         let master = master
             .ok_or_else(|| Error::Refused(format!("the URL does not lead to {}", fence.address)))?;
-        if is_fence(get(master, REPLICAS)?) {
+        if get(master, REPLICAS)? == FENCE_REPLICAS {
             set(master, LAG, fence.lag_s)?;
             set(master, REPLICAS, fence.replicas)?;
         }
@@ -135,7 +102,7 @@ pub fn lift(fences: &[Fence], masters: &mut [Master]) -> Result<()> {
 /// import that once moved its data here.
 pub(crate) fn allow_writes_after_promotion(replica: &mut Master) -> Result<()> {
     match get(replica, REPLICAS) {
-        Ok(FENCE_REPLICAS..) => set(replica, REPLICAS, 0),
+        Ok(FENCE_REPLICAS) => set(replica, REPLICAS, 0),
         Ok(needed @ 1..) if needed > replica.replication()?.replicas => refuse(format!(
             "{} would refuse writes as a master, because its {REPLICAS} is {needed}",
             replica.connection.address
@@ -158,8 +125,8 @@ pub fn advice(fences: &[Fence]) -> String {
             _ => format!(" and `CONFIG SET {LAG} {lag_s}`"),
         };
         format!(
-            "\n{address} was fenced. It refuses writes until `CONFIG SET {REPLICAS} \
-             {replicas}`{lag}, which `CONFIG REWRITE` makes permanent."
+            "\n{address} was fenced. It refuses writes until its restart, or `CONFIG SET \
+             {REPLICAS} {replicas}`{lag}."
         )
     };
     fences.iter().map(line).collect()

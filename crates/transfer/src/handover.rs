@@ -39,11 +39,11 @@ const SAMPLE_KEYS: usize = 100;
 
 const STAYS_CLOSED: &str = "\nThe databases stay closed: run the same command again.";
 
-/// They make a replica a master that keeps its data, also after a restart.
-pub const PROMOTION_COMMANDS: [&str; 4] = [
+/// They make a replica a master that has saved its data. `CONFIG REWRITE` is not among them,
+/// because it can make a password readable for all.
+pub const PROMOTION_COMMANDS: [&str; 3] = [
     "REPLICAOF NO ONE",
     "CONFIG SET min-replicas-to-write 0",
-    "CONFIG REWRITE",
     "SAVE",
 ];
 
@@ -52,7 +52,8 @@ pub fn if_cluster_is_down() -> String {
     format!(
         "\nIf the cluster is down or has lost its data, the replica may have the last copy. To \
          promote it by hand, stop all nodes and Sentinels, and send it:\n  {}\n\
-         It lacks the writes since its link ended, and about a second before that.",
+         Remove any `replicaof` from its configuration. It lacks the writes since its link ended, \
+         and about a second before that.",
         PROMOTION_COMMANDS.join("\n  ")
     )
 }
@@ -166,7 +167,7 @@ pub struct Handover<'a> {
     pub users: Vec<String>,
     /// The number of Sentinels that monitor a node.
     pub sentinel_count: u64,
-    /// Tells the user something at once.
+    /// Tells the user something before the databases close.
     pub announce: &'a dyn Fn(&str),
     /// A random number.
     pub seed: u64,
@@ -180,10 +181,7 @@ impl Handover<'_> {
     pub fn run(mut self) -> Result<Outcome> {
         let earlier = Fence::current(self.cluster)?;
         let fence = match &earlier {
-            Some(fence) if self.was_promoted(fence)? => {
-                self.store_promotion();
-                return Ok(Outcome::PromotedEarlier);
-            }
+            Some(fence) if self.was_promoted(fence)? => return Ok(Outcome::PromotedEarlier),
             Some(fence) => fence.clone(),
             None => self.prepare()?,
         };
@@ -195,23 +193,11 @@ impl Handover<'_> {
         let report = compared.map_err(|error| self.undo(&fence.at(Stage::Fenced), error))?;
         self.promote(&fence)?;
         let pause_ms = self.cluster.now_ms().saturating_sub(began_ms);
-        self.store_promotion();
         Ok(Outcome::Promoted {
             report,
             pause_ms,
             left_behind,
         })
-    }
-
-    /// Removes `replicaof`, and the fence of an import, from the server's configuration file.
-    fn store_promotion(&mut self) {
-        if let Err(error) = fence::store(self.replica) {
-            (self.announce)(&format!(
-                "{} has not stored its promotion: {error}. Remove any `replicaof` and \
-                 `min-replicas-to-write` from its options before it restarts",
-                self.target
-            ));
-        }
     }
 
     /// Whether the command that has raised this fence has promoted the replica.

@@ -267,7 +267,7 @@ pub(super) struct FinishArgs {
     /// Do not ask the source: open the databases at the last transaction that was received
     #[arg(long, conflicts_with_all = ["fence", "verify"])]
     pub(super) force: bool,
-    /// Make the source refuse writes, with CONFIG SET min-replicas-to-write and CONFIG REWRITE.
+    /// Make the source refuse writes, with CONFIG SET min-replicas-to-write; it stays that way.
     /// This is the default if all keys are imported and the source allows CONFIG
     #[arg(long)]
     pub(super) fence: bool,

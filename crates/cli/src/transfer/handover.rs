@@ -143,8 +143,10 @@ pub fn handover(args: &HandoverArgs) -> Result<(), Failure> {
             (document, format!("{target} is promoted already"))
         }
     };
-    let mut text =
-        format!("{done}. Point the clients there.\nThe databases of this cluster stay closed.");
+    let mut text = format!(
+        "{done}. Point the clients there.\nIf its configuration file has `replicaof`, remove that. \
+         The databases of this cluster stay closed."
+    );
     text.extend(warnings.iter().map(|warning| format!("\n{warning}")));
     output::json_or_line(args.node.json, &document, text)
 }

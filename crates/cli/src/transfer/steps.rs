@@ -65,21 +65,18 @@ pub(super) fn abort(args: &AbortArgs) -> Result<(), Failure> {
         let server = Server::required(args.source.as_ref().unwrap_or(&note.source), &args.redis)?;
         // A cut-over that is still running must not succeed without its fence.
         session.begin_abort()?;
-        let lifted = server.masters().and_then(|mut masters| {
-            fence::lift(&note.fences, &mut masters)?;
-            // A master that cannot store its settings has not stored the fence either.
-            for master in &mut masters {
-                let _ = fence::store(master);
-            }
-            Ok(())
-        });
-        output::note(match lifted {
-            Ok(()) => format!("{} accepts writes again", server.name()),
-            Err(why) => format!(
-                "the fence was not lifted: {why}{}",
-                fence::advice(&note.fences)
-            ),
-        });
+        output::note(
+            match server
+                .masters()
+                .and_then(|mut it| fence::lift(&note.fences, &mut it))
+            {
+                Ok(()) => format!("{} accepts writes again", server.name()),
+                Err(why) => format!(
+                    "the fence was not lifted: {why}{}",
+                    fence::advice(&note.fences)
+                ),
+            },
+        );
     }
     abort_session(session, "import", &args.node)?;
     // A follower that is still running removes it itself.
@@ -187,7 +184,6 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let note = session.note().clone();
     node.allow_interrupt();
     let done = cutover::finish(session, &mut masters, options, &|| node.end_interrupts())?;
-    warnings.extend(done.warnings);
     let (equal, pause_ms) = (
         counted(done.report.equal, "key was", "keys were"),
         done.pause_ms,
@@ -196,6 +192,9 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
         "opened {opened} in {pause_ms} ms; {equal} compared and equal. Point the clients here."
     );
     text += &fence::advice(&done.fences);
+    if !done.fences.is_empty() {
+        text += "\nA restart ends the fence, so stop that Redis for good, and disable its service.";
+    }
     text.extend(warnings.iter().map(|warning| format!("\n{warning}")));
     let document = json!({
         "finished": true, "pause_ms": pause_ms, "compared": done.report, "warnings": warnings,

@@ -275,10 +275,8 @@ fn take_password(translation: &mut Translation, effective: &mut Effective) -> Re
     };
     let is_in_file = source == args::IN_FILE;
     if translation.ignores_password {
-        // Within one file this is Redis' rule, and the report has named it. But the user may not
-        // know of a line that a cut-over has added.
-        let is_overruled = is_in_file && !translation.has_fence;
-        if is_overruled || password.is_empty() || translation.setup.declares_password(&password) {
+        // Within one file this is Redis' rule, and the report has named it.
+        if is_in_file || password.is_empty() || translation.setup.declares_password(&password) {
             return Ok(());
         }
         return Err(Failure::usage(format!(

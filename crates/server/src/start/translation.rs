@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mds_access::{CommandId, DEFAULT, Secret, User};
-use mds_transfer::fence;
 
 use super::addresses::{Bind, Listeners};
 use super::ignored;
@@ -93,8 +92,6 @@ pub(super) struct Translation {
     pub(super) password: Option<(String, Origin)>,
     /// Whether a line `user default` overrules any password. One with `nopass` does not.
     pub(super) ignores_password: bool,
-    /// Whether `import finish` has had Redis rewrite the file, which adds a line `user default`.
-    pub(super) has_fence: bool,
     /// Whether Redis would encrypt the traffic between its servers.
     pub(super) encrypts_peers: bool,
     pub(super) setup: ClusterSetup,
@@ -407,15 +404,12 @@ impl<'a> Translator<'a> {
     /// The directives on which a user relies, and which have no setting of their own.
     fn safeguards(&mut self) -> Result<(), String> {
         let count = |text: &str| {
-            let own = text.parse().ok().map(fence::own_setting);
-            own.and_then(|own| u8::try_from(own).ok())
-                .ok_or_else(|| "expected a number from 0 to 255".to_owned())
+            text.parse::<u8>()
+                .map_err(|_| "expected a number from 0 to 255".to_owned())
         };
         let replicas = self
             .parsed("min-replicas-to-write", count)?
             .or(self.parsed("min-slaves-to-write", count)?);
-        let is_fence = |text: &str| Ok(text.parse().is_ok_and(fence::is_fence));
-        self.result.has_fence = self.parsed("min-replicas-to-write", is_fence)? == Some(true);
         let ms = |text: &str| text.parse().map_err(|_| "expected milliseconds".to_owned());
         self.effective.redis.busy_reply_threshold_ms =
             (self.parsed("busy-reply-threshold", ms)?).or(self.parsed("lua-time-limit", ms)?);

@@ -18,8 +18,6 @@ struct Redis {
     replication_id: &'static str,
     is_read_only: bool,
     min_replicas: String,
-    /// Its role and its `min_replicas` after a restart.
-    stored: Option<(bool, String)>,
     refuses_promotion: bool,
     ignores_maxmemory: bool,
     save_points: &'static str,
@@ -39,7 +37,6 @@ impl Default for Redis {
             replication_id: "ours",
             is_read_only: true,
             min_replicas: "0".to_owned(),
-            stored: None,
             refuses_promotion: false,
             ignores_maxmemory: true,
             save_points: "3600 1",
@@ -80,10 +77,6 @@ impl Redis {
             ["CONFIG", "GET", name] => format!("*2\r\n{}{}", text(name), text(&self.min_replicas)),
             ["CONFIG", "SET", _, value] => {
                 self.min_replicas = (*value).to_owned();
-                text("OK")
-            }
-            ["CONFIG", "REWRITE"] => {
-                self.stored = Some((self.is_master, self.min_replicas.clone()));
                 text("OK")
             }
             ["REPLICAOF", "NO", "ONE"] if !self.refuses_promotion => {
@@ -215,8 +208,6 @@ fn a_handover_lifts_the_fence_of_an_import_and_only_force_undoes_it() {
     assert!(matches!(sides.hand_over(), Ok(Outcome::Promoted { .. })));
     assert!(sides.is_promoted() && !sides.is_cluster_writable());
     assert_eq!(sides.redis.lock().unwrap().min_replicas, "0");
-    let stored = sides.redis.lock().unwrap().stored.clone();
-    assert_eq!(stored, Some((true, "0".to_owned())));
     assert!(matches!(sides.hand_over(), Ok(Outcome::PromotedEarlier)));
 
     // `import abort` would delete the keys.

@@ -134,11 +134,6 @@ fn connect(source: &Arc<Source>) -> Vec<Master> {
                 source.settings.lock().unwrap().push(setting.join(" "));
                 "+OK"
             }
-            ["CONFIG", "REWRITE"] => {
-                let stored = format!("stored {}", source.setting("min-replicas-to-write"));
-                source.settings.lock().unwrap().push(stored);
-                "+OK"
-            }
             ["CONFIG", "GET", name] => &format!("*2\r\n+name\r\n+{}", source.setting(name)),
             ["SCAN", ..] if std::mem::take(&mut *source.has_timed_out.lock().unwrap()) => {
                 return Vec::new();
@@ -296,8 +291,6 @@ fn a_cut_over_opens_only_equal_data_and_takes_its_fence_back_otherwise() {
             "{why}"
         );
         assert_eq!(cluster.lock().load.is_none(), why.is_empty());
-        let is_stored = source.setting("stored") == "9999";
-        assert_eq!(is_stored, fences && why.is_empty());
         let settings = source.settings.lock().unwrap();
         let last = settings
             .iter()
@@ -320,8 +313,7 @@ fn an_interrupted_cut_over_lifts_the_fence_of_a_killed_one_too() {
         .push("min-replicas-to-write 2".into());
     let mut killed = following(&cluster, "SADD a x y z;SET b 1");
     fence::raise(&mut killed, &mut connect(&source)).unwrap();
-    assert_eq!(setting(), "10001");
-    assert_eq!(fence::own_setting(10_001), 2);
+    assert_eq!(setting(), "9999");
     let current = || Session::current(&cluster).unwrap().unwrap();
     let options = Options {
         fences: true,
