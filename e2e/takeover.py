@@ -3,9 +3,9 @@
 
     python3 e2e/takeover.py target/release/mydatastore "$(which redis-server)"
 
-After a fenced cut-over the node serves, and Redis stays fenced across a restart. After a rehearsal or an abort, or if
-Redis has come back, that may have newer data, so the node refuses to start. In no case does it replace Redis' RDB file
-without a request.
+After a fenced cut-over the node serves, whichever stops first, and redis.conf is unchanged. After a rehearsal or an
+abort, or if Redis has come back, that may have newer data, so the node refuses to start. In no case does it replace
+Redis' RDB file without a request.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from harness import PATIENCE_S, Node, ReplyError, wait
+from harness import PATIENCE_S, Node, wait
 from redis_server import RedisServer
 
 REDIS_PORT = 16_448
@@ -55,6 +55,7 @@ def follow(node: Node, redis: RedisServer, end: list[str]) -> None:
 
 def cut_over(node: Node, redis: RedisServer) -> None:
     follow(node, redis, ["finish", redis.url])
+    check(not (redis.directory / "redis.conf").read_text(), "the cut-over leaves redis.conf alone")
     redis.shut_down()
     saved = (redis.directory / "dump.rdb").read_bytes()
     node.shut_down()
@@ -63,6 +64,14 @@ def cut_over(node: Node, redis: RedisServer) -> None:
     check(node.connect(node.port).call("GET", "early") == "1", "the node has the data of Redis")
     node.shut_down()
     check((redis.directory / "dump.rdb").read_bytes() == saved, "the stops leave Redis' file alone")
+
+
+def node_stops_first(node: Node, redis: RedisServer) -> None:
+    follow(node, redis, ["finish", redis.url])
+    node.shut_down()
+    redis.shut_down()
+    node.start()
+    node.await_write()
 
 
 def stays_in_production(node: Node, redis: RedisServer) -> None:
@@ -91,12 +100,16 @@ def comes_back(node: Node, redis: RedisServer) -> None:
     node.shut_down()
     redis.shut_down()
     redis.start()
-    with contextlib.suppress(ReplyError):
-        redis.client.call("SET", "late", 1)
-    check(redis.client.call("EXISTS", "late") == 0, "the fence outlasts a restart")
-    redis.client.call("CONFIG", "SET", "min-replicas-to-write", 0)
     node.start()
     node.await_write()
+    stays_in_production(node, redis)
+
+
+def comes_back_unseen(node: Node, redis: RedisServer) -> None:
+    follow(node, redis, ["finish", redis.url])
+    node.shut_down()
+    redis.shut_down()
+    redis.start()
     stays_in_production(node, redis)
 
 
@@ -117,7 +130,7 @@ def main() -> None:
     parser.add_argument("binary", type=Path)
     parser.add_argument("redis_server")
     options = parser.parse_args()
-    for scenario in (cut_over, rehearsal, abort, comes_back):
+    for scenario in (cut_over, node_stops_first, rehearsal, abort, comes_back, comes_back_unseen):
         with contextlib.ExitStack() as stack:
             scenario(*start_both(options.binary.resolve(), options.redis_server, stack))
         print(f"ok: {scenario.__name__}")

@@ -68,6 +68,8 @@ pub struct ShellReadings {
     pub redis_sentinels: Vec<String>,
     /// See [`Report::refused_replicas`].
     pub refused_replicas: Vec<(String, String)>,
+    /// See [`Report::failed_save`].
+    pub failed_save: Option<String>,
     /// See [`Report::compaction`].
     pub compaction: CompactionReport,
     /// See [`Report::foreign`].
@@ -158,6 +160,7 @@ impl Report {
             replicas_min: shell.replicas_min,
             redis_sentinels: shell.redis_sentinels,
             refused_replicas: shell.refused_replicas,
+            failed_save: shell.failed_save,
             compaction: shell.compaction,
             foreign: shell.foreign,
             missing_hosts: shell.missing_hosts,

@@ -142,6 +142,9 @@ pub struct Report {
     /// The address of each Redis replica that it keeps refusing, and the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_replicas: Vec<(String, String)>,
+    /// Why its last save of the RDB file has failed, if it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_save: Option<String>,
     /// The number of hints that it stores for each node.
     pub hints: Vec<(NodeId, u64)>,
     /// The time of the oldest of them, milliseconds since 1970. Zero if that is unknown.

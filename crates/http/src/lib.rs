@@ -139,6 +139,8 @@ pub struct App {
     /// The location of the setting `backup`.
     own_backup: std::sync::OnceLock<own_backup::OwnBackup>,
     replica_link: rdb::status::LinkStatus,
+    /// Why the last save of the RDB file has failed, if it has.
+    failed_save: tokio::sync::watch::Sender<Option<String>>,
     served_loads: load::ServedLoads,
     repetitions: commands::Repetitions,
     /// When this front-end began, milliseconds since 1970.
@@ -180,6 +182,7 @@ impl App {
             metrics: metrics::Metrics::new(Arc::clone(&database), &replica_link, &compaction),
             compaction,
             replica_link,
+            failed_save: tokio::sync::watch::Sender::new(None),
             served_loads: load::ServedLoads::default(),
             repetitions: commands::Repetitions::default(),
             names: names::Names::of(&settings),

@@ -200,6 +200,12 @@ impl Note {
         Note::parse(text).is_ok_and(|note| note.stage == Stage::Loaded && !note.fences.is_empty())
     }
 
+    /// The replication IDs of the masters that the load with this note follows.
+    pub fn replication_ids(text: &str) -> Vec<String> {
+        let links = Note::parse(text).into_iter().flat_map(|note| note.links);
+        links.filter_map(|link| link.replication_id).collect()
+    }
+
     /// A version without scopes must not understand a restore: its abort would delete all keys.
     fn text(&self) -> String {
         match self.scope {

@@ -106,6 +106,25 @@ pub(super) fn too_few_replicas(cluster: &Cluster) -> Option<Draft> {
     })
 }
 
+/// Nodes whose RDB file is older than their users expect.
+pub(super) fn failed_saves(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.reporting(|report| report.failed_save.is_some());
+    let reasons = nodes.iter().filter_map(|node| {
+        let why = node.report()?.failed_save.as_ref()?;
+        Some(format!("{}: {why}.", node.name))
+    });
+    let clause = format!(
+        "{} failed to save the RDB file",
+        subject(&nodes, "has", "have")
+    );
+    (!nodes.is_empty()).then(|| {
+        Draft::new("save_failed", Level::Warning, clause)
+            .about(&nodes)
+            .why(Vec::from_iter(reasons).join(" "))
+            .advise("Remove the cause, and send BGSAVE. Until then, a copy of the file lacks data.")
+    })
+}
+
 /// Settings that differ between nodes. That is normal while a change is rolled out.
 pub(super) fn settings_differ(cluster: &Cluster) -> Option<Draft> {
     let nodes = cluster.reporting(|_| true);

@@ -160,6 +160,7 @@ pub(crate) fn of(
         indexes::stalled_builds,
         feature_level::held,
         backups::not_running,
+        hosts::failed_saves,
         redis_servers::sentinels,
         redis_servers::refused_replicas,
         redis_replica::link,

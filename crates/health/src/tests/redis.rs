@@ -46,3 +46,10 @@ fn a_node_that_refuses_writes_for_lack_of_replicas_is_not_well() {
     assert_eq!(asking(2).kinds(), Scene::three().kinds());
     assert_eq!(asking(3).kinds(), ["too_few_replicas"]);
 }
+
+#[test]
+fn a_node_whose_save_has_failed_is_not_well() {
+    let scene = Scene::three().says(2, |report| report.failed_save = Some("a reason".into()));
+    assert_eq!(scene.kinds(), ["save_failed"]);
+    assert!(scene.health().findings[0].why.ends_with(": a reason."));
+}

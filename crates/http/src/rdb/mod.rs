@@ -108,6 +108,11 @@ pub async fn write_file<F: Storage>(
     written.map_err(|_| stopped())?
 }
 
+/// Shows the outcome of the last save in the node's health.
+pub fn report_save(app: &App, saved: &std::result::Result<(), String>) {
+    app.failed_save.send_replace(saved.clone().err());
+}
+
 /// Checks that a file of the databases would have all keys of the cluster.
 ///
 /// # Errors

@@ -152,6 +152,7 @@ fn own_report(app: &App) -> Report {
         replicas_min: Some(app.settings.replicas_min).filter(|count| *count > 0),
         redis_sentinels: servers.sentinels,
         refused_replicas: servers.refused_replicas,
+        failed_save: app.failed_save.borrow().clone(),
         compaction: app.compaction.shown().unwrap_or_default(),
         ..ShellReadings::default()
     })

@@ -8,7 +8,8 @@
 //!    loaded. No import proves that Redis takes no later write.
 //! 3. Any other file of Redis may have data that it lacks, and seeing the file changes nothing.
 //!    The exceptions are the files of its replica, and of the one process of Redis that ran when
-//!    the user chose the node's data.
+//!    the user chose the node's data. Files count as those of that process if the node has seen
+//!    them while it ran or at its end, or if they have the replication ID of its cut-over.
 
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,8 @@ pub(super) enum Author {
 pub(crate) struct Present {
     pub(super) rdb: Option<Fingerprint>,
     pub(super) author: Author,
+    /// The start of the RDB file, where a Redis with replicas writes its replication ID.
+    pub(super) head: String,
     pub(super) aof: Option<Fingerprint>,
     /// Their Redis, if it runs.
     pub(super) server: Option<Process>,
@@ -59,7 +62,10 @@ pub(crate) struct Known {
     harmless_rdb: Option<Fingerprint>,
     harmless_aof: Option<Fingerprint>,
     /// The Redis whose data the user has given up, for as long as that runs.
-    overruled: Option<Process>,
+    pub(super) overruled: Option<Process>,
+    /// Its replication IDs, if an import has fenced it. A restart gives it others.
+    #[serde(default)]
+    fenced_ids: Vec<String>,
     /// Whether a replica of this cluster may have used the files when it last looked.
     may_have_replica: bool,
 }
@@ -83,6 +89,12 @@ impl Known {
         self.see(present);
     }
 
+    /// An import has fenced the masters with these replication IDs.
+    pub(crate) fn cut_over(&mut self, present: &Present, fenced_ids: Vec<String>) {
+        self.ignore(present);
+        self.fenced_ids = fenced_ids;
+    }
+
     /// The node has no data, and leaves the files to their running Redis.
     pub(crate) fn leave_to_redis(&mut self, _: &Present) {
         *self = Known::default();
@@ -96,17 +108,28 @@ impl Known {
         if self.knows_aof(present) {
             self.harmless_aof.clone_from(&present.aof);
         }
-        self.overruled.take_if(|old| present.server != Some(*old));
+        if !self.is_overruled(present) {
+            self.overruled = None;
+            self.fenced_ids.clear();
+        }
         self.accepted
             .take_if(|old| present.rdb.as_ref() != Some(old));
         self.written.retain(|old| present.rdb.as_ref() == Some(old));
     }
 
-    /// As [`Known::see`]. A replica may write the files even if its process is hidden.
+    /// As [`Known::see`], for a node that has watched the overruled Redis since its last look.
+    pub(super) fn see_while_watching(&mut self, present: &Present) {
+        if self.overruled.is_some() && present.server.is_none() {
+            self.ignore(present);
+        }
+        self.see(present);
+    }
+
+    /// As [`Known::see_while_watching`]. A replica may write the files even if its process is hidden.
     pub(super) fn see_with_replica(&mut self, present: &Present, has_had_replica: bool) {
         let has_other_rdb = present.rdb.is_some() && !self.owns(present);
         self.may_have_replica |= has_had_replica && (present.server.is_some() || has_other_rdb);
-        self.see(present);
+        self.see_while_watching(present);
         self.may_have_replica &= present.server.is_some() || has_other_rdb;
     }
 
@@ -140,10 +163,9 @@ impl Known {
         }
     }
 
-    /// Whether the last Redis that has used the files is one whose data the user has given up.
+    /// Whether the Redis that uses the files is one whose data the user has given up.
     pub(super) fn is_overruled(&self, present: &Present) -> bool {
-        self.overruled
-            .is_some_and(|old| present.server.is_none_or(|server| server == old))
+        self.overruled.is_some() && self.overruled == present.server
     }
 
     /// Whether the RDB file has no data that the node lacks.
@@ -152,6 +174,7 @@ impl Known {
             || present.rdb == self.harmless_rdb
             || self.has_written(present)
             || self.is_overruled(present)
+            || self.fenced_ids.iter().any(|id| present.head.contains(id))
             || self.may_have_replica && present.author != Author::Master
     }
 
@@ -171,6 +194,7 @@ mod tests {
     fn rdb(content: &str) -> Present {
         Present {
             rdb: Some(Fingerprint(content.to_owned())),
+            head: content.to_owned(),
             ..Present::default()
         }
     }
@@ -234,7 +258,7 @@ mod tests {
             let mut known = Known::default();
             known.leave_to_redis(&in_use(1, "early"));
             if is_cut_over {
-                known.ignore(&in_use(1, "early"));
+                known.cut_over(&in_use(1, "early"), vec!["last".to_owned()]);
             }
             known.see(&in_use(1, "early"));
             assert!(!known.owns(&in_use(1, "early")));
@@ -243,6 +267,17 @@ mod tests {
             assert_eq!(is_refused(&known, &rdb("last")), !is_cut_over);
             assert!(!known.owns(&rdb("last")));
         }
+    }
+
+    #[test]
+    fn a_file_without_the_fenced_id_is_known_only_if_the_node_has_seen_its_redis_end() {
+        let mut known = Known::default();
+        known.cut_over(&in_use(1, "early"), vec!["fenced".to_owned()]);
+        assert!(is_refused(&known, &rdb("last")));
+        known.see_while_watching(&rdb("last"));
+        assert!(!is_refused(&known, &rdb("last")));
+        known.see_while_watching(&rdb("later"));
+        assert!(is_refused(&known, &rdb("later")) && is_refused(&known, &rdb("fenced")));
     }
 
     #[test]

@@ -194,9 +194,11 @@ impl RedisFiles {
             Err(_) if rdb.is_err() => None,
             aof => aof.unwrap_or_else(unreadable),
         };
+        let head = head_of(&self.rdb()).unwrap_or_default();
         Present {
             rdb: rdb.unwrap_or_else(unreadable),
-            author: author_of(&self.rdb()).unwrap_or_default(),
+            author: author_of(&head),
+            head: String::from_utf8_lossy(&head).into_owned(),
             aof,
             server: self.server(),
         }
@@ -304,16 +306,20 @@ fn is_export(path: &Path) -> io::Result<bool> {
     mds_transfer::rdb::is_export(File::open(path)?)
 }
 
-fn author_of(rdb: &Path) -> io::Result<Author> {
+fn head_of(rdb: &Path) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     File::open(rdb)?.take(HEAD_BYTES).read_to_end(&mut head)?;
-    Ok(if mds_transfer::rdb::is_export(&head[..])? {
+    Ok(head)
+}
+
+fn author_of(head: &[u8]) -> Author {
+    if matches!(mds_transfer::rdb::is_export(head), Ok(true)) {
         Author::Export
-    } else if mds_transfer::feed::names_link(&head) {
+    } else if mds_transfer::feed::names_link(head) {
         Author::Replica
     } else {
         Author::Master
-    })
+    }
 }
 
 /// An RDB file has its time at the start, and its checksum at the end.
@@ -362,6 +368,19 @@ fn redis_servers() -> Vec<(Process, Server)> {
         Some((process, server))
     });
     described.collect()
+}
+
+/// A hidden process counts as running.
+#[cfg(target_os = "linux")]
+fn has_ended(process: Process) -> bool {
+    let stat = procfs::process::Process::new(process.id).and_then(|found| found.stat());
+    process != Process::default()
+        && !stat.is_ok_and(|stat| stat.starttime == process.start_ticks && stat.state != 'Z')
+}
+
+#[cfg(not(target_os = "linux"))]
+fn has_ended(_: Process) -> bool {
+    false
 }
 
 #[cfg(not(target_os = "linux"))]

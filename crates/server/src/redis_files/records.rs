@@ -1,20 +1,26 @@
 //! What a node records in its data directory about the files of Redis.
 
+use std::convert::Infallible;
 use std::fs;
+use std::future::pending;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use mds_disk::atomic_file;
 use mds_runtime::NodeHandle;
 
-use super::RedisFiles;
 use super::known::{Known, Present};
+use super::{RedisFiles, has_ended};
 
 /// Present until the node has had data. It has the name of the file that is being loaded, if any.
 const NO_DATA_FILE: &str = "no-data-yet";
 
 /// The [`Known`], as JSON. Releases before 0.7.0 have not written it.
 const KNOWN_FILE: &str = "redis-files.json";
+
+/// How often the overruled Redis is checked. No other starts, takes writes and stops in that time.
+const WATCH_EVERY: Duration = Duration::from_millis(50);
 
 /// The records of one data directory.
 #[derive(Clone, Copy)]
@@ -106,6 +112,17 @@ impl Records<'_> {
         self.note(files, |known, present| {
             known.see_with_replica(present, has_had_replica);
         });
+    }
+
+    /// Records the files that the overruled Redis leaves, before another can change them.
+    pub(crate) async fn watch_overruled(self, files: &RedisFiles) -> Infallible {
+        if let Some(process) = self.known().and_then(|known| known.overruled) {
+            while !has_ended(process) {
+                tokio::time::sleep(WATCH_EVERY).await;
+            }
+            self.note(files, Known::see_while_watching);
+        }
+        pending().await
     }
 
     /// Whether the node has written or accepted the present RDB file.

@@ -139,8 +139,12 @@ impl Saver {
     }
 
     /// Brings the file up to date after the clients have left. The file of a node with peers is
-    /// outdated by their next write. A failure is logged, since the node itself has the data.
-    pub(crate) async fn save_at_stop(&self, calls: &mpsc::Sender<SaveCall>, handle: &NodeHandle) {
+    /// outdated by their next write.
+    pub(crate) async fn save_at_stop(
+        &self,
+        calls: &mpsc::Sender<SaveCall>,
+        handle: &NodeHandle,
+    ) -> Result<(), String> {
         self.records().look_for_data(&self.files, handle).await;
         let has_peers = handle.view().members.len() > 1;
         let is_wanted = match self.shown.saves().at_stop {
@@ -151,7 +155,7 @@ impl Saver {
             SaveAtStop::Never => false,
         };
         if !is_wanted {
-            return;
+            return Ok(());
         }
         tracing::info!(path = %self.files.rdb().display(), "writing the RDB file before the stop");
         let (outcome, ended) = oneshot::channel();
@@ -159,9 +163,10 @@ impl Saver {
             in_background: false,
             outcome,
         };
-        if calls.send(call).await.is_ok() {
-            let _ = ended.await;
-        }
+        // A call that is not taken is dropped, which ends the wait.
+        let _ = calls.send(call).await;
+        let not_written = |_| Err("the RDB file was not written".to_owned());
+        ended.await.unwrap_or_else(not_written)
     }
 
     /// Lets the next start find out whether the files were changed after this instant.
@@ -244,6 +249,7 @@ impl Saver {
             self.see_files(handle);
         }
         let saved = saved.map_err(|why| format!("cannot write {}: {why}", path.display()));
+        rdb::report_save(app, &saved);
         let mut saves = self.shown.saves();
         saves.is_running = false;
         saves.has_failed = saved.is_err();

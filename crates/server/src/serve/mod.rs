@@ -273,6 +273,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         .transpose();
     let stop_backup = backup.map_err(|error| ServeError::new("cannot start the backup", error))?;
     let router = http::router(app);
+    let mut saved = Ok(());
     let ended = runtime.block_on(async {
         let cannot_serve = |error| ServeError::new("cannot serve HTTP", error);
         let early = Listeners::copies_of(&listeners).map_err(cannot_serve)?;
@@ -333,9 +334,11 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             stop.await;
         }
         if matches!(end, End::Signal(_)) {
-            let saved = saver.save_at_stop(&saves, &handle);
+            let saving = saver.save_at_stop(&saves, &handle);
             tokio::select! {
-                ((), ()) = async { tokio::join!(saved, handle.await_replica()) } => {}
+                (outcome, ()) = async { tokio::join!(saving, handle.await_replica()) } => {
+                    saved = outcome;
+                }
                 name = signals.next() => tracing::warn!(signal = name, "stopping immediately"),
             }
         }
@@ -382,7 +385,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             }
             stopped?;
             saver.note_stop(&handle);
-
+            saved.map_err(|why| {
+                ServeError::new("stopped with all data, but the save failed", why)
+            })?;
             tracing::info!("stopped");
         }
     }

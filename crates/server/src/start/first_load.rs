@@ -344,7 +344,9 @@ impl FirstLoad {
 
     fn on_import_end(&self, note: &str) {
         if Note::is_fenced_cut_over(note) {
-            return self.records().note(&self.files, Known::ignore);
+            return self.records().note(&self.files, |known, present| {
+                known.cut_over(present, Note::replication_ids(note));
+            });
         }
         if !self.records().is_beside_rival(&self.files) {
             return;
@@ -355,7 +357,7 @@ impl FirstLoad {
         );
     }
 
-    /// Notes the node's first data and the end of each import, until the node stops.
+    /// Notes the node's first data, and the end of each import and of its Redis, until the node stops.
     pub(super) async fn follow(&self, mut handle: NodeHandle) {
         let mut last_note: Option<String> = None;
         loop {
@@ -365,7 +367,11 @@ impl FirstLoad {
             }
             last_note = note;
             self.records().look_for_data(&self.files, &handle).await;
-            if !handle.view_changed().await {
+            let is_running = tokio::select! {
+                is_running = handle.view_changed() => is_running,
+                never = self.records().watch_overruled(&self.files) => match never {},
+            };
+            if !is_running {
                 return;
             }
         }

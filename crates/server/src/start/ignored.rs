@@ -1,11 +1,14 @@
 //! The directives of Redis and Valkey that have no meaning here, and why.
 
 /// Each reason with its directives. A name that ends with `*` is a prefix.
-const IGNORED: [(&str, &str); 9] = [
+const IGNORED: [(&str, &str); 10] = [
     (
         "persistence (the WAL makes writes durable; see the setting fsync)",
-        "appendfsync aof-* auto-aof-* no-appendfsync-on-rewrite rdb* stop-writes-on-bgsave-error \
-         sanitize-dump-payload",
+        "appendfsync aof-* auto-aof-* no-appendfsync-on-rewrite rdb* sanitize-dump-payload",
+    ),
+    (
+        "writes are durable without the RDB file, and `status` shows a failed save",
+        "stop-writes-on-bgsave-error",
     ),
     (
         "replication (add nodes with --join)",

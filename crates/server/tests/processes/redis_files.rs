@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use mds_testkit::client::Client;
 
@@ -11,6 +12,8 @@ use crate::start::{Node, PORT};
 /// An RDB file with the key `old`, and without a checksum.
 const RDB: &[u8] = b"REDIS0006\xfe\x00\x00\x03old\x03rdb\xff\0\0\0\0\0\0\0\0";
 const AOF: &[u8] = b"*3\r\n$3\r\nSET\r\n$3\r\nold\r\n$3\r\naof\r\n";
+
+const STATUS_PATIENCE: Duration = Duration::from_secs(120);
 
 /// The directory of a node, with files of Redis.
 fn redis_dir(root: &Path, node: u16, files: &[(&str, &[u8])]) -> PathBuf {
@@ -221,21 +224,30 @@ fn a_node_of_an_earlier_release_starts_beside_old_files_and_leaves_them_alone() 
 }
 
 #[test]
-fn the_file_of_a_fenced_redis_stops_no_write_and_hides_no_edited_password() {
+fn a_failed_save_is_a_finding_and_fails_the_stop() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
-    let write = |password: &str| {
-        let added = "min-replicas-to-write 9999\nuser default on >old ~* &* +@all";
-        let text = format!("port 0\nrequirepass {password}\n{added}");
-        fs::write(root.join("redis.conf"), text).unwrap();
+    let obstacle = redis_dir(root, 92, &[("dump.rdb", RDB)]).join("dump.rdb.mydatastore-tmp");
+    let (node, mut call) = serving(root, 92, &[]);
+    let http = format!("127.0.0.1:{}", PORT + 92 + 8101 - 6379);
+    let await_status = |text: &str| {
+        let deadline = Instant::now() + STATUS_PATIENCE;
+        while !mydatastore(&["status", "--node", &http]).1.contains(text) {
+            assert!(Instant::now() < deadline, "status lacks `{text}`");
+        }
     };
-    write("new");
-    let (code, log) = Node::start(root, 92, &["redis.conf"]).ends();
-    assert!(code == Some(2) && log.contains("user default"), "{log}");
-    write("old");
-    let (_node, mut call) = serving(root, 92, &["redis.conf"]);
-    assert_eq!(call("AUTH old"), "+OK");
-    assert_eq!(call("SET k v"), "+OK");
+    fs::create_dir(&obstacle).unwrap();
+    assert!(call("SAVE").starts_with("-ERR cannot write"));
+    await_status("failed to save");
+    fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(call("SAVE"), "+OK");
+    await_status("all is well");
+
+    fs::create_dir(&obstacle).unwrap();
+    drop(call);
+    drop(Client::connect(PORT + 92).unwrap().call(&["SHUTDOWN"]));
+    let (code, log) = node.ends();
+    assert!(code == Some(3) && log.contains("cannot write"), "{log}");
 }
 
 #[test]
