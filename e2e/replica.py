@@ -11,6 +11,7 @@
    overwrite its replica unasked.
 5. A replica that restarts from its AOF gets a copy from a node that has kept running, and none from an older directory.
 6. Three nodes are stopped together while clients write. The replica has to have every acknowledged write.
+7. They are stopped in turn. The last one has to say that the replica may lack writes.
 
 A seed fixes the commands, but not their timing.
 """
@@ -286,6 +287,16 @@ def stop_together(options: argparse.Namespace, stack: contextlib.ExitStack) -> N
         sys.exit(f"FAILED: after the stop the replica has {replicated} of {acknowledged} writes")
 
 
+def stop_in_turn(options: argparse.Namespace, stack: contextlib.ExitStack) -> None:
+    home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    nodes = start_cluster(options.binary.resolve(), home, options.port, 3, [], stack)
+    start_replica(options.server, options.port - 1, nodes[-1], [], stack)
+    for node in nodes:
+        node.shut_down()
+    if "the Redis replica may lack the last writes" not in nodes[-1].log.read_text():
+        sys.exit("FAILED: the last node has stopped without a snapshot, and has not said so")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
@@ -307,7 +318,7 @@ def main() -> int:
         ends = [line for line in nodes[0].log.read_text().splitlines() if "Redis replica has ended" in line]
         if ends:
             sys.exit(f"FAILED: the replica has needed more than one copy: {ends}")
-    for scenario in (keep_the_last_copy, keep_an_aof, stop_together):
+    for scenario in (keep_the_last_copy, keep_an_aof, stop_together, stop_in_turn):
         with contextlib.ExitStack() as stack:
             scenario(options, stack)
     print(f"equal after {trial.commands} commands, {kills} kills and {interrupts} interrupted handovers")

@@ -15,7 +15,7 @@ use mds_types::{Epoch, RequestId};
 use tokio::time::sleep;
 
 use super::history::origin_of;
-use super::probe;
+use super::probe::{self, Keys};
 use crate::{App, diagnostics};
 
 /// What `PSYNC` names if the replica knows no stream.
@@ -33,22 +33,24 @@ enum Holds {
     LastCopy(Divergence),
 }
 
-/// Refuses a replica whose data must stay, or which has just failed to load a copy.
+/// Refuses a replica whose data must stay, or which has just failed to load a copy. Returns
+/// whether it has data of an earlier link, on which its user may rely.
 pub(super) async fn admit(
     app: &Arc<App>,
     view: &ClusterView,
     history: History,
     request: &RdbRequest,
     address: &str,
-) -> Result<()> {
+) -> Result<bool> {
     let follows = match judge(app, view, history, request, address).await? {
         Holds::Nothing => None,
         Holds::Link(epoch) => Some(epoch),
         Holds::LastCopy(divergence) => {
             let why = format!(
                 "the replica may have the last copy of its data, because {divergence}. To keep \
-                 that data, stop its Sentinels, and send it {}. To discard it, send it REPLICAOF \
-                 NO ONE, and then REPLICAOF again",
+                 that data, stop its Sentinels, send it {}, and remove `replicaof` from its \
+                 configuration. If it has no data, or to discard it, send it REPLICAOF NO ONE, and \
+                 then REPLICAOF again",
                 PROMOTION_COMMANDS.join("; ")
             );
             app.replica_link.on_refusal(address, &why);
@@ -63,7 +65,7 @@ pub(super) async fn admit(
     if follows.is_some() && view.level >= levels::SAFE_DEFAULTS {
         tell_raft(app, address, view.epoch, follows).await?;
     }
-    Ok(())
+    Ok(follows.is_some())
 }
 
 /// Stores a link in Raft as soon as the cluster can, so that its replica may return without an ID.
@@ -124,10 +126,11 @@ async fn judge(
         Some(_) => Divergence::AllRestarted,
         None => Divergence::Unknown,
     };
-    if probe::is_empty(&link.host, link.port as u16).await {
-        return Ok(Holds::Nothing);
-    }
-    Ok(Holds::LastCopy(divergence))
+    Ok(match probe::keys(&link.host, link.port as u16).await {
+        Keys::None => Holds::Nothing,
+        Keys::Denied if divergence == Divergence::Unknown => Holds::LastCopy(Divergence::Protected),
+        Keys::Denied | Keys::Possible => Holds::LastCopy(divergence),
+    })
 }
 
 async fn judge_stream(

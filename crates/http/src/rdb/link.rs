@@ -69,6 +69,8 @@ struct Link {
     reports: watch::Sender<LinkReport>,
     /// The link as it was when it began.
     described: ReplicaLink,
+    /// Whether the copy replaces data of an earlier link.
+    has_data: bool,
     began: Instant,
     state: Mutex<State>,
     /// The replica has acknowledged something, or a client asks for the offset.
@@ -98,12 +100,15 @@ pub(super) async fn serve(
     let replica = format!("{}:{}", described.host, described.port);
     let may_lack_modules = app.replica_link.is_doubted(&replica);
     let view = app.database.view();
-    if let Err(error) = admit(&app, &view, history.get().await, &call.request, &replica).await {
-        if may_lack_modules {
-            app.replica_link.doubt(replica);
+    let has_data = match admit(&app, &view, history.get().await, &call.request, &replica).await {
+        Ok(has_data) => has_data,
+        Err(error) => {
+            if may_lack_modules {
+                app.replica_link.doubt(replica);
+            }
+            return send_error(&call.pieces, options, &error).await;
         }
-        return send_error(&call.pieces, options, &error).await;
-    }
+    };
     if let Some(stream) = &call.request.former_stream {
         history.update(|history| history.keep(&stream.id)).await;
     }
@@ -125,6 +130,7 @@ pub(super) async fn serve(
             may_lack_modules,
         }),
         described,
+        has_data,
         has_news: Notify::new(),
     };
     let noted = note_link(&link.app, &replica, view.epoch);
@@ -274,7 +280,10 @@ impl Link {
         abilities.has_multi_key_delete = options.is_server();
         if options.is_server() {
             let ReplicaLink { host, port, .. } = &self.described;
-            abilities.remove(probe::lacks(host, *port as u16).await)?;
+            match probe::lacks(host, *port as u16).await {
+                Some(lacks) => abilities.remove(lacks)?,
+                None => abilities.forbids_trial = self.has_data,
+            }
         }
         let snapshots = snapshots.clone();
         let link = self.described.clone();

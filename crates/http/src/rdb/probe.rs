@@ -19,44 +19,61 @@ const REPLY_BYTES_MAX: u64 = 64 * 1024;
 /// server knows them, which it says even without a password.
 const QUESTIONS: &str = "GETEX\r\nPEXPIRETIME\r\nXNACK\r\nJSON.GET\r\nSELECT 15\r\n";
 
-/// Empty if the server cannot be reached, as with TLS.
+/// What has arrived in time. Empty if the server cannot be reached, as with TLS.
 async fn ask(host: &str, port: u16, commands: &str) -> String {
+    let mut reply = Vec::new();
     let exchange = async {
         let mut stream = TcpStream::connect((host, port)).await?;
         let request = format!("{commands}QUIT\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut reply = String::new();
-        stream
-            .take(REPLY_BYTES_MAX)
-            .read_to_string(&mut reply)
-            .await?;
-        std::io::Result::Ok(reply)
+        stream.take(REPLY_BYTES_MAX).read_to_end(&mut reply).await
     };
-    let reply = timeout(PATIENCE, exchange).await;
-    reply.ok().and_then(Result::ok).unwrap_or_default()
+    // A server in protected mode resets the connection after its refusal.
+    let _ = timeout(PATIENCE, exchange).await;
+    String::from_utf8_lossy(&reply).into_owned()
 }
 
-/// False if it has keys, or does not say, as with a password or TLS.
-pub(super) async fn is_empty(host: &str, port: u16) -> bool {
-    describes_empty_replica(&ask(host, port, "INFO replication\r\nINFO keyspace\r\n").await)
+/// What a replica says about its keys.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Keys {
+    None,
+    /// Its protected mode refuses the node.
+    Denied,
+    /// It has some, or does not say, as with a password or TLS.
+    Possible,
 }
 
-/// Nothing, if it does not say.
-pub(super) async fn lacks(host: &str, port: u16) -> Lacks {
+pub(super) async fn keys(host: &str, port: u16) -> Keys {
+    keys_in(&ask(host, port, "INFO replication\r\nINFO keyspace\r\n").await)
+}
+
+fn keys_in(info: &str) -> Keys {
+    if info.starts_with("-DENIED") {
+        Keys::Denied
+    } else if describes_empty_replica(info) {
+        Keys::None
+    } else {
+        Keys::Possible
+    }
+}
+
+/// `None` unless it answers all questions.
+pub(super) async fn lacks(host: &str, port: u16) -> Option<Lacks> {
     lacks_in(&ask(host, port, QUESTIONS).await)
 }
 
-fn lacks_in(replies: &str) -> Lacks {
+fn lacks_in(replies: &str) -> Option<Lacks> {
     let mut lines = replies.lines();
-    let mut next_is = |error| lines.next().is_some_and(|line| line.starts_with(error));
+    let mut next_is = |start| Some(lines.next()?.starts_with(start));
     let unknown = "-ERR unknown command";
-    Lacks {
-        redis_6_2: next_is(unknown),
-        redis_7: next_is(unknown),
-        redis_8_8: next_is(unknown),
-        json: next_is(unknown),
-        databases: next_is("-ERR DB index"),
-    }
+    let lacks = Lacks {
+        redis_6_2: next_is(unknown)?,
+        redis_7: next_is(unknown)?,
+        redis_8_8: next_is(unknown)?,
+        json: next_is(unknown)?,
+        databases: next_is("-ERR DB index")?,
+    };
+    next_is("+OK")?.then_some(lacks)
 }
 
 /// Behind NAT another server may have that port, so it has to be a replica without a link.
@@ -79,9 +96,15 @@ mod tests {
             json: true,
             ..Lacks::default()
         };
-        let replies = [known, unknown, unknown, unknown, known].concat();
-        assert_eq!(lacks_in(&replies), of_redis_6);
-        assert_eq!(lacks_in(""), Lacks::default());
+        let replies = [known, unknown, unknown, unknown, known, "+OK\r\n"].concat();
+        assert_eq!(lacks_in(&replies), Some(of_redis_6));
+    }
+
+    #[test]
+    fn a_refusal_or_silence_is_no_answer() {
+        let denied = "-DENIED Redis is running in protected mode\r\n";
+        assert_eq!((lacks_in(""), keys_in("")), (None, Keys::Possible));
+        assert_eq!((lacks_in(denied), keys_in(denied)), (None, Keys::Denied));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use mds_node::api::{Now, Submit};
 use mds_node::front::{LinkEvent, LinkReport};
 use mds_node::wire::{News, OffsetQuestion, ReplicaLink};
 use mds_types::NodeId;
+use mds_types::database::HANDOVER_NOTE_PREFIX;
 
 use super::redis_servers::RefusedReplicas;
 use crate::commands::OffsetReply;
@@ -99,7 +100,12 @@ impl WantedOffset {
         {
             self.offset.get_or_insert(link.offset);
         }
+        self.is_acknowledged(link)
+    }
+
+    fn is_acknowledged(&self, link: &ReplicaLink) -> bool {
         link.is_online
+            && self.question_to(&link.id).is_some()
             && self
                 .offset
                 .is_some_and(|offset| offset <= link.acknowledged)
@@ -168,6 +174,15 @@ impl ReplicaLinks {
     /// Whether a replica follows the cluster, or has done so a moment ago.
     pub(crate) fn expects_replica(&self, now: Now, core: &dyn Submit) -> bool {
         self.current(core).is_some() || now.mono_ns < self.expected_until_ns
+    }
+
+    /// Whether there has been a replica that is not known to have this stopping node's writes.
+    pub(crate) fn may_lack_writes(&self, core: &dyn Submit) -> bool {
+        let view = core.view();
+        let is_handed_over =
+            (view.load.iter()).any(|load| load.note.starts_with(HANDOVER_NOTE_PREFIX));
+        let has_writes = |link| self.wanted_at_stop.is_acknowledged(link);
+        !self.latest.is_empty() && !is_handed_over && !self.latest.values().any(has_writes)
     }
 
     /// The link with an offset that its replica does not have. Zero if there has never been one.
@@ -300,6 +315,12 @@ impl RespFront {
         let alive = view.members.keys().filter(|node| view.is_alive(**node));
         let is_of_use = !links.stops_at_once && 2 * alive.count() >= view.members.len();
         let Some((&link_node, link)) = running.filter(|_| is_of_use) else {
+            if links.may_lack_writes(core) {
+                tracing::warn!(
+                    "stopping, although the Redis replica may lack the last writes. The cluster \
+                     has them"
+                );
+            }
             return false;
         };
         if links.wanted_at_stop.question_to(&link.id).is_none() {
@@ -318,7 +339,7 @@ impl RespFront {
             Some(node) => is_stopping(node),
             None => view.members.keys().copied().any(may_write),
         };
-        awaits_others || !links.wanted_at_stop.is_reached(link, &[])
+        awaits_others || !links.wanted_at_stop.is_acknowledged(link)
     }
 
     /// Asks the link for the waits that have not asked it yet.

@@ -285,17 +285,21 @@ fn a_stopping_node_stays_until_the_replica_has_its_writes_and_the_link_needs_no_
         ..online_link(offset)
     };
     let stays = |client: &mut Client| client.front.is_needed_by_replica(client.now, &client.core);
+    let warns = |client: &Client| {
+        let links = &client.front.shared.replica_links;
+        links.may_lack_writes(&client.core)
+    };
     let mut client = Client::single();
-    assert!(!stays(&mut client));
+    assert!(!stays(&mut client) && !warns(&client));
     client.hear(NodeId(2), report(link(700, 700), Vec::new()));
     assert!(stays(&mut client));
     let news = client.front.take_news();
     assert!(news.iter().any(|news| news.has_no_clients));
     let questions = Vec::from_iter(news.iter().filter_map(|news| news.offset_question));
     client.hear(NodeId(2), report(link(900, 700), questions));
-    assert!(stays(&mut client));
+    assert!(stays(&mut client) && warns(&client));
     client.hear(NodeId(2), report(link(900, 900), Vec::new()));
-    assert!(!stays(&mut client));
+    assert!(!stays(&mut client) && !warns(&client));
 
     client.core.unready = vec![NodeId(2)];
     assert!(stays(&mut client));

@@ -40,6 +40,9 @@ pub struct Abilities {
     pub has_modules: bool,
     /// False for a tool, which may pass each command on to a Redis Cluster.
     pub has_multi_key_delete: bool,
+    /// Its port has not confirmed the handshake, and it has data, which a copy that it cannot load
+    /// would destroy. A transaction destroys nothing.
+    pub forbids_trial: bool,
     /// Its Lua has the name `server`.
     is_valkey: bool,
 }
@@ -68,6 +71,7 @@ impl Abilities {
             new_streams,
             has_modules: is_redis_8 && valkey_version.is_none(),
             has_multi_key_delete: true,
+            forbids_trial: false,
             is_valkey: valkey_version.is_some(),
         }
     }
@@ -146,6 +150,21 @@ impl<'a> Checked<'a> {
             ..Checked::new(sink, abilities)
         }
     }
+
+    /// The current key needs this of the replica, which its handshake does not prove.
+    fn check_trial(&self, needed: &str) -> Result<()> {
+        if !self.is_copy || !self.abilities.forbids_trial {
+            return Ok(());
+        }
+        refuse(format!(
+            "key {} of database {} needs {needed}, and a replica without that loses its data in a \
+             copy. This one does not answer at its port, as with protected mode, TLS or a firewall. \
+             Let the node reach that port. Or, if it has what is needed, send it REPLICAOF NO ONE, \
+             and then REPLICAOF again",
+            shown(&self.key),
+            self.database
+        ))
+    }
 }
 
 impl Sink for Checked<'_> {
@@ -170,12 +189,16 @@ impl Sink for Checked<'_> {
                 key.database
             ));
         }
+        if key.kind == Kind::Json {
+            self.check_trial("the JSON module")?;
+        }
         self.sink.begin(key)
     }
 
     fn piece(&mut self, piece: Piece) -> Result<()> {
         if matches!(&piece, Piece::State(state) if state.is_new()) {
             if self.is_copy && self.abilities.new_streams == Ability::Possible {
+                self.check_trial("Redis 8.8")?;
                 self.abilities.new_streams = Ability::Present;
             }
             self.abilities.check_new_streams(self.database, &self.key)?;

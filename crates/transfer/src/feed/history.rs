@@ -113,6 +113,9 @@ pub enum Divergence {
     /// It names no stream, and does not say that it is empty.
     #[error("it is not known to be empty, and this cluster has never had a replica at its address")]
     Unknown,
+    /// It names no stream, and refuses the question.
+    #[error("its protected mode keeps this node from asking whether it is empty")]
+    Protected,
 }
 
 /// The stream that a replica has followed so far.

@@ -487,6 +487,24 @@ fn what_a_replica_may_not_know_ends_its_link_with_the_name_of_the_key() {
 }
 
 #[test]
+fn no_copy_risks_the_data_of_a_replica_on_the_word_of_its_handshake() {
+    for command in ["JSON.SET x $ 1", "XADD x IDMP producer 1 * f v"] {
+        let node = Node::default();
+        let mut abilities = Abilities::of(None, true);
+        abilities.forbids_trial = true;
+        node.run(2, "SET plain 1");
+        drop(Link::to(&node, abilities).unwrap());
+        node.run(2, command);
+        node.pins.borrow_mut().clear();
+        let refusal = Link::to(&node, abilities).err().unwrap().to_string();
+        assert!(refusal.contains("does not answer at its port"), "{refusal}");
+        node.pins.borrow_mut().clear();
+        abilities.forbids_trial = false;
+        Link::to(&node, abilities).unwrap();
+    }
+}
+
+#[test]
 fn a_library_that_needs_valkey_is_sent_to_no_redis() {
     let redis = Abilities::of(None, true);
     let valkey = Abilities::of(Some(8), false);
