@@ -206,8 +206,8 @@ impl<'a> Reporter<'a> {
         match self.send() {
             Some(response) if response.status.is_success() => {
                 if let Some(backups) = backups_in(&response) {
-                    let own = self.succession.own(&backups);
-                    self.lease.state().noted_ms = own.map_or(0, |status| status.stored_ms);
+                    let noted_ms = self.succession.noted_ms(&backups);
+                    self.lease.state().noted_ms = noted_ms;
                     if is_taking_over {
                         self.succession.after_report(&backups);
                     }

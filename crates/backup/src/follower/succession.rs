@@ -64,7 +64,19 @@ impl<'a> Succession<'a> {
         }
     }
 
-    pub(super) fn own<'s>(&self, backups: &'s [Status]) -> Option<&'s Status> {
+    /// The time that the backup has reached, under any name of its directory. Other locations do
+    /// not count: a copy of the cluster that backs up to one would seem to be up to date.
+    pub(super) fn noted_ms(&self, backups: &[Status]) -> u64 {
+        // `backup forget` has to work with one name.
+        if self.own(backups).is_none_or(|own| own.stored_ms == 0) {
+            return 0;
+        }
+        let is_here = |status: &&Status| self.location.is_named(&status.location);
+        let notes = backups.iter().filter(is_here);
+        notes.map(|status| status.stored_ms).max().unwrap_or(0)
+    }
+
+    fn own<'s>(&self, backups: &'s [Status]) -> Option<&'s Status> {
         let name = self.location.name();
         backups.iter().find(|status| status.location == name)
     }

@@ -129,3 +129,20 @@ fn a_follower_that_stops_on_standby_does_not_become_the_last_one() {
     lease.keep(&cluster, &location, &Quiet);
     assert_eq!(cluster.status().runner, "db1");
 }
+
+#[test]
+fn progress_under_another_name_of_the_directory_counts() {
+    let root = tempfile::tempdir().unwrap();
+    let paths = ["real", "link", "other"].map(|name| root.path().join(name));
+    std::fs::create_dir(&paths[0]).unwrap();
+    std::os::unix::fs::symlink(&paths[0], &paths[1]).unwrap();
+    let status = |(path, stored_ms)| Cluster::after("db1", &open(path), stored_ms).status();
+    let names = paths.iter().map(AsRef::as_ref);
+    let mut backups = Vec::from_iter(names.zip(1..).map(status));
+    let location = open(&paths[0]);
+    let succession = Succession::new(&location, "db1".to_owned());
+    assert_eq!(succession.noted_ms(&backups), 2);
+    // After `backup forget`.
+    backups[0].stored_ms = 0;
+    assert_eq!(succession.noted_ms(&backups), 0);
+}
