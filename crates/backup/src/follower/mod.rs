@@ -188,7 +188,8 @@ impl Follower<'_> {
             chain.step(cuts, repository, host)
         });
         if let Err(Error::Occupied(_)) = stored {
-            self.prune(Retention::AllBut(chain.base().id.clone()), host);
+            // That deletes this chain, and those that this cluster has stored before a restart.
+            self.prune(Retention::Follower { stalled_ms: 0 }, host);
         }
         stored
     }

@@ -10,13 +10,14 @@
 //!    refused: at once if the first is running, and otherwise at its next base after the first.
 //! 3. A copy of a cluster has its ID, but lacks what the cluster has noted since. It is refused if
 //!    a delta shows such a note, and withdraws its chain if one appears soon after it has begun.
+//!    A restart does not end that check.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mds_transfer::{Error, Result};
 use serde::{Deserialize, Serialize};
 
-use super::chain::{CLOCK_BACK_MS_MAX, FIRST_HEARTBEAT_MS, FORMAT_2_HEARTBEAT_MS};
+use super::chain::{CLOCK_BACK_MS_MAX, FIRST_HEARTBEAT_MS, FORMAT_2_HEARTBEAT_MS, is_on_probation};
 use super::graph::Graph;
 use super::{Host, Manifest, Repository};
 
@@ -25,6 +26,9 @@ const LATE_MS_MAX: u64 = 10_000;
 
 /// How often the deltas of another cluster are listed, to see whether it is running.
 const LOOK_EVERY_MS: u64 = 3_000;
+
+/// The most chains whose checks a base inherits. A follower that keeps crashing adds one each time.
+const INHERITED_MAX: usize = 16;
 
 /// What a backup records of those before it. Backups of formats 1 and 2 have the default.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -49,25 +53,54 @@ pub struct Ancestry {
     /// If its follower has taken over from `chain`: no delta there may have a later note.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) taken_over_ms: Option<u64>,
+    /// The same for the earlier chains that the follower of `chain` was still checking.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) inherited: BTreeMap<String, u64>,
 }
 
 impl Ancestry {
     /// See [`Create::noted_ms`](super::Create::noted_ms).
     pub(super) fn take_over(&mut self, repository: &Repository<'_>, noted_ms: u64) -> Result<()> {
-        let known_ms = match noted_ms {
-            0 => self.chain_noted_ms(repository)?,
-            _ => noted_ms,
+        // The earlier limit alone would refuse an original that follows the chain of its copy.
+        let limit_ms = |base: &str, earlier_ms: u64| match noted_ms {
+            0 => last_note_ms(repository, base),
+            _ => Ok(noted_ms.max(earlier_ms)),
         };
-        self.taken_over_ms = Some(known_ms);
+        let Some(chain) = &self.chain else {
+            self.taken_over_ms = Some(noted_ms);
+            return Ok(());
+        };
+        self.taken_over_ms = Some(limit_ms(chain, 0)?);
+        let previous = match repository.manifest(chain) {
+            Err(Error::Input(_) | Error::Archived(_)) => None,
+            manifest => Some(manifest?),
+        };
+        if let Some(previous) = previous
+            && is_on_probation(previous.instant_ms(), self.chain_ms)
+        {
+            for (base, earlier_ms) in previous.ancestry.checks().take(INHERITED_MAX) {
+                self.inherited
+                    .insert(base.clone(), limit_ms(base, earlier_ms)?);
+            }
+        }
         self.check_takeover(repository)
     }
 
-    /// Fails with [`Error::Occupied`] if the previous chain has gone on in a copy of the cluster.
+    /// The chains that must have ended, the newest first, each with the last note that it may have.
+    pub(super) fn checks(&self) -> impl Iterator<Item = (&String, u64)> {
+        let inherited = self.inherited.iter().rev();
+        let inherited = inherited.map(|(base, known_ms)| (base, *known_ms));
+        let own = self.chain.as_ref().zip(self.taken_over_ms);
+        own.into_iter().chain(inherited)
+    }
+
+    /// Fails with [`Error::Occupied`] if an earlier chain has gone on in a copy of the cluster.
     pub(super) fn check_takeover(&self, repository: &Repository<'_>) -> Result<()> {
-        let Some(known_ms) = self.taken_over_ms else {
-            return Ok(());
-        };
-        if self.chain_noted_ms(repository)? <= known_ms {
+        let mut has_gone_on = false;
+        for (base, known_ms) in self.checks() {
+            has_gone_on |= last_note_ms(repository, base)? > known_ms;
+        }
+        if !has_gone_on {
             return Ok(());
         }
         let place = repository.store.place("");
@@ -78,20 +111,17 @@ impl Ancestry {
         )))
     }
 
-    fn chain_noted_ms(&self, repository: &Repository<'_>) -> Result<u64> {
-        let Some(base) = &self.chain else {
-            return Ok(0);
-        };
-        let newest = Graph::list(repository, base)?.newest()?;
-        Ok(newest.map_or(0, |delta| delta.noted_ms))
-    }
-
     /// Counts a step of the clock, if this new base of a chain shows one.
     pub(super) fn begin_chain(&mut self, instant_ms: u64) {
         if self.chain_ms > instant_ms.saturating_add(CLOCK_BACK_MS_MAX) {
             self.clock_steps = self.clock_steps.saturating_add(1);
         }
     }
+}
+
+fn last_note_ms(repository: &Repository<'_>, base: &str) -> Result<u64> {
+    let newest = Graph::list(repository, base)?.newest()?;
+    Ok(newest.map_or(0, |delta| delta.noted_ms))
 }
 
 /// What a new backup has to know of the location.
@@ -200,6 +230,7 @@ fn after(repository: &Repository<'_>, predecessor: Manifest) -> Result<Ancestry>
         clock_steps: predecessor.ancestry.clock_steps,
         stored_ms: None,
         taken_over_ms: None,
+        inherited: BTreeMap::new(),
     })
 }
 

@@ -107,6 +107,8 @@ pub struct Entry {
     pub(super) delta_bytes: BTreeMap<u64, u64>,
     /// A running follower stores its next delta by this time. Format 2 does not record it.
     pub(super) next_due_ms: Option<u64>,
+    /// The note of its newest delta.
+    pub(super) noted_ms: u64,
 }
 
 /// A backup whose manifest cannot be read.
@@ -310,6 +312,7 @@ impl Entry {
             has_changes: false,
             delta_bytes: BTreeMap::new(),
             next_due_ms: None,
+            noted_ms: 0,
         };
         if !manifest.is_continuous() {
             return Ok(entry);
@@ -337,6 +340,7 @@ impl Entry {
                     .saturating_add(slack_ms)
             });
             entry.has_changes = newest.has_changes || !newest.files.is_empty();
+            entry.noted_ms = newest.noted_ms;
             entry.holes = newest.holes;
             entry.events = newest.events;
             entry.last = newest.outline;

@@ -49,6 +49,11 @@ const DIRECTORY_CHECK_MS_PER_FILE: u64 = 10;
 /// check is after this time, by which an idle follower would have stored a delta.
 const TAKEOVER_MS: u64 = 2 * HEARTBEAT_MS;
 
+/// Whether a chain with these first and last instants may not have had the last of those checks.
+pub(super) fn is_on_probation(base_ms: u64, last_ms: u64) -> bool {
+    last_ms.saturating_sub(base_ms) < 2 * TAKEOVER_MS
+}
+
 /// Without changes, the follower stores an empty delta after this time, to show that it is running.
 pub(super) const FIRST_HEARTBEAT_MS: u64 = 10_000;
 

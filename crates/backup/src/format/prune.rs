@@ -8,7 +8,7 @@
 //!    location without room for one still gets room.
 //! 3. A manifest outlives its deltas, so deltas without one are a sign of damage.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mds_transfer::{Error, Result, refuse};
 use mds_types::planted;
@@ -46,7 +46,10 @@ pub struct Pruned {
     /// How many of those are bases of a continuous backup.
     pub kept_bases: usize,
     /// The IDs of those that no rule keeps, but that are the last before a flush or mass deletion.
-    pub spared: Vec<String>,
+    /// Each has the time before which no rule deletes it.
+    pub spared: BTreeMap<String, u64>,
+    /// The IDs of those that no rule keeps, but that are the first to show such a loss.
+    pub witnesses: BTreeSet<String>,
     /// The length of the deleted data files and deltas.
     pub freed_bytes: u64,
     /// The IDs of the backups that stay because their manifests are damaged.
@@ -169,7 +172,8 @@ impl Run<'_> {
             kept.insert(backup.id.clone());
         }
         self.pruned.kept = Vec::from_iter(kept);
-        self.pruned.spared = Vec::from_iter(verdict.spared.iter().cloned());
+        self.pruned.spared.clone_from(&verdict.spared);
+        self.pruned.witnesses.clone_from(&verdict.witnesses);
         Ok(())
     }
 

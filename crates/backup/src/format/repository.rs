@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::block::Blocks;
 use super::delta::DELTAS;
 use super::graph::Graph;
-use super::manifest::{Partition, check_partitions, time_of};
+use super::manifest::{Partition, check_partitions, time_of, writer_of};
 use super::{FILE_BYTES_MAX, Manifest, SecretKey, Store};
 
 const MANIFESTS: &str = "backups";
@@ -135,7 +135,8 @@ impl Repository<'_> {
     }
 
     /// The IDs of the backups, the oldest first. Deltas without a manifest count as a damaged
-    /// backup, so that no reader takes an older one in its place.
+    /// backup, so that no reader takes an older one in its place. They do not count if the location
+    /// was emptied under their follower, and has a new backup.
     ///
     /// # Errors
     /// The location cannot be listed.
@@ -145,12 +146,26 @@ impl Repository<'_> {
         let names = self.store.list(MANIFESTS)?.into_keys();
         let ids = names.filter_map(|name| Some(name.strip_prefix(&manifest_name(""))?.to_owned()));
         let mut ids = BTreeSet::from_iter(ids.filter(|id| time_of(id).is_some()));
+        let oldest = ids.first().cloned();
         for chain in chains.into_iter().filter(|id| time_of(id).is_some()) {
-            if !ids.contains(&chain) && !Graph::list(self, &chain)?.edges.is_empty() {
+            if !ids.contains(&chain)
+                && !Graph::list(self, &chain)?.edges.is_empty()
+                && !self.is_left_over(&chain, oldest.as_deref())?
+            {
                 ids.insert(chain);
             }
         }
         Ok(Vec::from_iter(ids))
+    }
+
+    /// Whether there is a manifest, and all manifests and data files are newer than a chain.
+    fn is_left_over(&self, chain: &str, oldest_manifest: Option<&str>) -> Result<bool> {
+        if oldest_manifest <= Some(chain) {
+            return Ok(false);
+        }
+        let files = self.store.list(DATA)?;
+        let mut writers = files.keys().filter_map(|name| writer_of(name));
+        Ok(writers.all(|(run, _)| run > chain))
     }
 
     /// The ID of the one backup that begins with `wanted`, or else of the newest.

@@ -4,10 +4,12 @@
 //!
 //! 1. The rules of a schedule delete only scheduled backups, and those of a follower only its bases
 //!    and deltas, unless the user says otherwise.
-//! 2. The newest complete backup of each cluster and kind stays, and a base with its deltas.
+//! 2. The newest complete backup of each cluster and kind stays, and a base with its deltas. The
+//!    exception is the chain of a copy of the cluster whose takeover has failed.
 //! 3. Backups are counted in the order in which they were taken. One with a time in the future
 //!    stays, and pushes out no other.
-//! 4. The last backup before a loss stays, until a later loss of that keyspace is about as large.
+//! 4. The last backup before a loss stays, with the backup that shows the loss: for [`SPARED_MS`]
+//!    whatever follows, and then until a later loss of that kind and keyspace is about as large.
 //! 5. No jump of a clock ages a backup, and no follower's settings shorten those of another.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,13 +18,17 @@ use jiff::tz::Offset;
 use mds_types::planted;
 
 use super::catalog::{AHEAD_MS_MAX, Catalog, Entry};
+use super::chain::is_on_probation;
 use super::events::EventKind;
-use super::lineage::Lineage;
+use super::lineage::{Lineage, Seen};
 use super::time::timestamp;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
-/// A loss takes the place of an earlier one if it has at least this part of its keys.
+/// For so long after a loss, no later one takes its place.
+const SPARED_MS: u64 = 30 * 24 * HOUR_MS;
+
+/// After that, a loss takes the place of an earlier one if it has at least this part of its keys.
 const REPLACING_PART: u64 = 2;
 
 /// A backup stays if any of these rules keeps it.
@@ -70,7 +76,10 @@ pub(super) struct Verdict {
     /// Bases that stay without their deltas.
     pub(super) chains: BTreeSet<String>,
     /// Backups that would go, or lose their deltas, if they were not the last before a loss.
-    pub(super) spared: BTreeSet<String>,
+    /// Each has the time before which it will not go.
+    pub(super) spared: BTreeMap<String, u64>,
+    /// Backups that would go, if a loss were known without them.
+    pub(super) witnesses: BTreeSet<String>,
 }
 
 /// The rules for the backups of one cluster and kind.
@@ -158,40 +167,69 @@ impl Retention {
                 }
             }
             if !matches!(self, Retention::AllBut(_)) {
-                for id in last_before_losses(&lineage) {
-                    if verdict.backups.remove(&id) || verdict.chains.remove(&id) {
-                        verdict.spared.insert(id);
-                    }
-                }
+                verdict.spare(&lineage, &ages);
+            }
+        }
+        if let Retention::Follower { .. } = self {
+            let copies = catalog.entries.iter();
+            let copies = copies.filter(|entry| is_of_refused_copy(entry, catalog));
+            for id in copies.map(Entry::id) {
+                verdict.spared.remove(id);
+                verdict.witnesses.remove(id);
+                verdict.backups.insert(id.to_owned());
             }
         }
         Ok(verdict)
     }
 }
 
-/// The backups that may have the last copy of lost keys. Each that is spared for a keyspace has
-/// over twice the keys of the next, so a cache that is flushed every day spares only a few.
-fn last_before_losses(lineage: &Lineage<'_>) -> Vec<String> {
-    let mut ids = Vec::new();
-    let mut later_losses = BTreeMap::new();
-    for seen in lineage.events(None).into_iter().rev() {
-        let event = &seen.event;
-        let later = later_losses.get(&event.database);
-        let is_unmatched =
-            |lost: &u64| later.is_none_or(|later| *later < lost.div_ceil(REPLACING_PART));
-        let Some(lost) = event.lost_keys().filter(is_unmatched) else {
-            continue;
-        };
-        later_losses.insert(event.database, lost);
-        // The Cluster port forgets a flush, so only the backup that has seen it still shows it.
-        if event.database.is_none() && event.kind == EventKind::Flush {
-            let mut entries = lineage.entries.iter().map(|(_, entry)| entry);
-            let witness = entries.find(|entry| entry.base.at_ms == event.at_ms);
-            ids.extend(witness.map(|entry| entry.id().to_owned()));
+/// Whether the takeover of a chain was still being checked at its end, and the check fails.
+fn is_of_refused_copy(entry: &Entry, catalog: &Catalog) -> bool {
+    let has_gone_on = |(base, known_ms): (&String, u64)| {
+        let mut all = catalog.entries.iter();
+        all.any(|other| other.id() == base && other.noted_ms > known_ms)
+    };
+    is_on_probation(entry.base.at_ms, entry.last_ms()) && entry.ancestry.checks().any(has_gone_on)
+}
+
+impl Verdict {
+    fn spare(&mut self, lineage: &Lineage<'_>, ages: &Ages) {
+        let losses = protected_losses(lineage, ages);
+        for seen in &losses {
+            let id = &seen.backup;
+            if self.backups.remove(id) || self.chains.remove(id) {
+                let until_ms = seen.event.at_ms.saturating_add(SPARED_MS);
+                self.spared.insert(id.clone(), until_ms);
+            }
         }
-        ids.push(seen.backup);
+        // A loss between two backups is not stored. It is found by comparing them.
+        let seen_ms = BTreeSet::from_iter(losses.iter().map(|seen| seen.event.at_ms));
+        for (_, entry) in &lineage.entries {
+            if seen_ms.contains(&entry.base.at_ms) && self.backups.remove(entry.id()) {
+                self.witnesses.insert(entry.id().to_owned());
+                self.chains.insert(entry.id().to_owned());
+            }
+        }
     }
-    ids
+}
+
+/// The losses whose last copies stay, the newest first. One that is older than [`SPARED_MS`] has
+/// over twice the keys of any later one of its kind and keyspace, so there are only a few of those.
+fn protected_losses(lineage: &Lineage<'_>, ages: &Ages) -> Vec<Seen> {
+    let mut largest_later = BTreeMap::new();
+    let is_protected = |seen: &Seen| {
+        let event = &seen.event;
+        let Some(lost) = event.lost_keys() else {
+            return false;
+        };
+        let kind = (event.database, event.kind == EventKind::Flush);
+        let later: &mut Option<u64> = largest_later.entry(kind).or_default();
+        let is_replaced = *later >= Some(lost.div_ceil(REPLACING_PART));
+        *later = Some(lost).max(*later);
+        !is_replaced || ages.at(event.at_ms) < SPARED_MS
+    };
+    let newest_first = lineage.events(None).into_iter().rev();
+    newest_first.filter(is_protected).collect()
 }
 
 impl Policy {

@@ -36,6 +36,13 @@ impl<'a> Scene<'a> {
         }
     }
 
+    /// Deletes what `fill` has written to database 0.
+    fn delete(&self, count: u64) {
+        for number in 0..count {
+            self.cluster.ask(Some(0), &format!("DEL {number}"));
+        }
+    }
+
     /// The cluster's timestamps grow, whatever its wall clock shows.
     fn flush_by(&self, command: FlushCommand, databases: Range<u8>) {
         for database in databases {
@@ -389,11 +396,9 @@ fn no_rule_deletes_the_last_backup_before_a_flush_or_a_mass_deletion() {
         if is_flush {
             scene.flushall();
         }
-        for number in 0..200 {
-            cluster.ask(Some(0), &format!("DEL {number}"));
-        }
-        // Small flushes do not take its place, and only the last of them spares a backup.
-        for _ in 0..5 {
+        scene.delete(200);
+        // Small flushes do not take its place, and spare a backup only for 30 days.
+        for _ in 0..50 {
             store.pause(24 * 60 * MINUTE_MS);
             scene.fill(0, 3);
             scene.back_up();
@@ -401,10 +406,64 @@ fn no_rule_deletes_the_last_backup_before_a_flush_or_a_mass_deletion() {
             scene.flush(0);
         }
         let pruned = store.prune(&Retention::Scheduled(Keep::default())).unwrap();
-        assert_eq!(pruned.kept.len(), 3);
-        assert_eq!(pruned.spared[0], last);
+        // Two for the large loss. Those of 30 days and the longest gap, and the one before them.
+        assert_eq!(pruned.kept.len(), 2 + 31 + 1);
+        assert_eq!(pruned.kept[0], last);
+        assert!(pruned.spared.contains_key(&last));
         let pruned = store.prune(&Retention::AllBut(last.clone())).unwrap();
         assert_eq!(pruned.deleted, [last]);
+    }
+}
+
+#[test]
+fn a_mass_deletion_is_remembered_when_the_database_has_filled_again() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 200);
+    let last = scene.back_up();
+    scene.delete(200);
+    for _ in 0..4 {
+        store.pause(MINUTE_MS);
+        scene.back_up();
+        scene.prune_as_schedule(Keep::default());
+        scene.fill(0, 200);
+    }
+    let pruned = store.prune(&Retention::Scheduled(Keep::default())).unwrap();
+    assert_eq!(pruned.kept.len(), 3);
+    assert_eq!(pruned.kept[0], last);
+}
+
+#[test]
+fn only_a_loss_of_the_same_kind_replaces_another_and_only_after_30_days() {
+    const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+    for are_flushes in [[true, true], [true, false], [false, false]] {
+        let (cluster, store) = Default::default();
+        let scene = Scene::of(&cluster, &store);
+        let [first, _] = are_flushes.map(|is_flush| {
+            scene.fill(0, 200);
+            let last = scene.back_up();
+            if is_flush {
+                scene.flushdb(0);
+            }
+            scene.delete(200);
+            store.pause(MINUTE_MS);
+            scene.back_up();
+            store.pause(MINUTE_MS);
+            last
+        });
+        let retention = Retention::Scheduled(Keep::default());
+        let spared_until_ms = || {
+            let pruned = store.prune_or_not(&retention, true).unwrap();
+            pruned.spared.get(&first).copied()
+        };
+        let until_ms = spared_until_ms().unwrap();
+        for day in 1..=32 {
+            store.pause(DAY_MS);
+            scene.back_up();
+            let stays = day <= 30 || are_flushes[0] != are_flushes[1];
+            assert_eq!(spared_until_ms(), stays.then_some(until_ms), "{day}");
+            assert!(stays || store.now_ms() >= until_ms);
+        }
     }
 }
 
@@ -631,6 +690,27 @@ fn deltas_without_their_manifest_do_not_lead_to_an_older_backup() {
     assert_eq!(why, format!("backup {id} cannot be read"));
     store.prune(&Retention::AllBut(id)).unwrap();
     assert!(scene.choose(asked, &[]).is_ok());
+}
+
+#[test]
+fn deltas_that_were_stored_in_an_emptied_location_are_no_damage() {
+    for (folders, is_damaged) in [(&["backups", "data"][..], false), (&["backups"], true)] {
+        let (cluster, store) = Default::default();
+        let scene = Scene::of(&cluster, &store);
+        scene.fill(0, 20);
+        let mut chain = scene.tracker.chain(None);
+        for folder in folders {
+            let names = Vec::from_iter(store.list(folder).unwrap().into_keys());
+            store.delete_all(&names).unwrap();
+        }
+        scene.tracker.step(&mut chain, None).unwrap();
+        assert_eq!(scene.catalog().unreadable.len(), 1);
+        scene.back_up();
+        assert_eq!(scene.catalog().unreadable.len(), usize::from(is_damaged));
+        let pruned = store.prune(&Retention::Scheduled(Keep::default())).unwrap();
+        assert_eq!(pruned.damaged.len(), usize::from(is_damaged));
+        assert_eq!(store.bytes("deltas") > 0, is_damaged);
+    }
 }
 
 #[test]

@@ -627,6 +627,41 @@ fn a_copy_that_has_begun_beside_its_original_gives_up() {
 }
 
 #[test]
+fn a_copy_that_restarts_still_gives_up_and_leaves_no_chain() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let mut original = tracker.take_over(0).unwrap();
+    let mut noted_ms = tracker.noted_step(&mut original);
+    for _ in 0..2 {
+        noted_ms = tracker.noted_step(&mut tracker.take_over(noted_ms).unwrap());
+    }
+    let mut copy = tracker.take_over(noted_ms).unwrap();
+    let error = (0..240).find_map(|_| {
+        tracker.noted_step(&mut original);
+        tracker.step(&mut copy, None).err()
+    });
+    assert!(matches!(error, Some(Error::Occupied(_))), "{error:?}");
+    let pruned = store.prune(&Retention::Follower { stalled_ms: 0 }).unwrap();
+    assert_eq!(pruned.kept, [original.base().id.clone()]);
+}
+
+#[test]
+fn an_original_restarts_after_a_copy_has_left_a_chain() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let mut original = tracker.take_over(0).unwrap();
+    let mut noted_ms = tracker.noted_step(&mut original);
+    tracker.noted_step(&mut tracker.take_over(noted_ms).unwrap());
+    for _ in 0..3 {
+        cluster.ask(Some(1), "INCR n");
+        noted_ms = tracker.noted_step(&mut original);
+    }
+    tracker.idle(&mut tracker.take_over(noted_ms).unwrap());
+}
+
+#[test]
 fn a_week_of_backups_replaces_any_damaged_file_without_the_right_to_delete() {
     let (cluster, store) = (
         strings(400),

@@ -121,10 +121,12 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     lab.act("kill-node", 3);
     let create = "backup create b --keep 1 --password-file password";
     let created = shell.expect(create, 0, "stays because of a flush");
+    shell.expect(create, 0, "1 backup stays as the record of a flush");
     shell.expect(create, 0, "deleted 1 backup");
     let advice = created.split("`mydatastore ").nth(1).unwrap();
     let prune = advice.split('`').next().unwrap();
     shell.expect(&format!("{prune} b"), 0, "deleted 1 backup");
+    shell.expect("backup prune b --keep 1", 0, "1 backup is kept");
     lab.stop();
 
     full_disks_refuse_a_restore(directory);

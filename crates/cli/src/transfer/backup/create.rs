@@ -12,6 +12,7 @@ use serde_json::json;
 use ureq::http::Method;
 
 use super::args::{CreateArgs, KeepArgs, PruneArgs};
+use super::instant::local;
 use super::terminal::{Terminal, catch_interrupts};
 use super::{gaps, key_count};
 use crate::output::{self, Failure};
@@ -20,6 +21,9 @@ use crate::transfer::summary::counted;
 
 /// The longest location that a cluster records.
 const LOCATION_BYTES_MAX: usize = 1024;
+
+/// The most spared backups that a summary names. A cache that is often flushed has hundreds.
+const SPARED_LINES_MAX: usize = 5;
 
 impl Node {
     /// Tells the cluster of a backup, for `status` and the metrics.
@@ -127,19 +131,31 @@ fn report_damage(pruned: &Pruned) -> Result<(), Failure> {
 }
 
 fn summary(pruned: &Pruned, verb: &str) -> String {
-    let spared = pruned.spared.iter().map(|id| {
-        format!(
-            "\nbackup {id} stays because of a flush or mass deletion, until `mydatastore backup \
-             prune --backup {id}` deletes it"
-        )
-    });
-    format!(
-        "{verb} {} and {} of files; {} kept{}",
+    let mut lines = vec![format!(
+        "{verb} {} and {} of files; {} kept",
         counted(pruned.deleted.len() as u64, "backup", "backups"),
         mds_units::size_text(pruned.freed_bytes),
         counted(pruned.kept.len() as u64, "backup is", "backups are"),
-        String::from_iter(spared),
-    )
+    )];
+    for (id, until_ms) in pruned.spared.iter().rev().take(SPARED_LINES_MAX) {
+        lines.push(format!(
+            "backup {id} stays because of a flush or mass deletion: at least until {}, and then \
+             until a later one is half as large. `mydatastore backup prune --backup {id}` \
+             deletes it",
+            local(*until_ms)
+        ));
+    }
+    let unnamed = pruned.spared.len().saturating_sub(SPARED_LINES_MAX);
+    if unnamed > 0 {
+        let count = counted(unnamed as u64, "older backup stays", "older backups stay");
+        lines.push(format!("{count} for the same reason: see --json"));
+    }
+    if !pruned.witnesses.is_empty() {
+        let count = pruned.witnesses.len() as u64;
+        let count = counted(count, "backup stays", "backups stay");
+        lines.push(format!("{count} as the record of a flush or mass deletion"));
+    }
+    lines.join("\n")
 }
 
 pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
