@@ -46,7 +46,7 @@ pub struct Pruned {
     /// How many of those are bases of a continuous backup.
     pub kept_bases: usize,
     /// The IDs of those that no rule keeps, but that are the last before a flush or mass deletion.
-    /// Each has the time before which no rule deletes it.
+    /// Each has the time before which only many later losses replace it.
     pub spared: BTreeMap<String, u64>,
     /// The IDs of those that no rule keeps, but that are the first to show such a loss.
     pub witnesses: BTreeSet<String>,

@@ -8,8 +8,8 @@
 //!    exception is the chain of a copy of the cluster whose takeover has failed.
 //! 3. Backups are counted in the order in which they were taken. One with a time in the future
 //!    stays, and pushes out no other.
-//! 4. The last backup before a loss stays, with the backup that shows the loss: for [`SPARED_MS`]
-//!    whatever follows, and then until a later loss of that kind and keyspace is about as large.
+//! 4. The last backup before a loss stays, with the backup that shows the loss, until later losses
+//!    of that kind and keyspace are about as large: [`ROUTINE_LOSSES`], or one after [`SPARED_MS`].
 //! 5. No jump of a clock ages a backup, and no follower's settings shorten those of another.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,10 +25,13 @@ use super::time::timestamp;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
-/// For so long after a loss, no later one takes its place.
+/// For so long after a loss, a single later one does not take its place.
 const SPARED_MS: u64 = 30 * 24 * HOUR_MS;
 
-/// After that, a loss takes the place of an earlier one if it has at least this part of its keys.
+/// So many later ones do. A queue that keeps draining must not fill the location.
+const ROUTINE_LOSSES: usize = 8;
+
+/// A later loss counts if it has at least this part of the keys of the earlier one.
 const REPLACING_PART: u64 = 2;
 
 /// A backup stays if any of these rules keeps it.
@@ -76,7 +79,7 @@ pub(super) struct Verdict {
     /// Bases that stay without their deltas.
     pub(super) chains: BTreeSet<String>,
     /// Backups that would go, or lose their deltas, if they were not the last before a loss.
-    /// Each has the time before which it will not go.
+    /// Each has the time before which only routine losses replace it.
     pub(super) spared: BTreeMap<String, u64>,
     /// Backups that would go, if a loss were known without them.
     pub(super) witnesses: BTreeSet<String>,
@@ -213,8 +216,8 @@ impl Verdict {
     }
 }
 
-/// The losses whose last copies stay, the newest first. One that is older than [`SPARED_MS`] has
-/// over twice the keys of any later one of its kind and keyspace, so there are only a few of those.
+/// The losses whose last copies stay, the newest first. Their number grows only with the logarithm
+/// of the largest loss.
 fn protected_losses(lineage: &Lineage<'_>, ages: &Ages) -> Vec<Seen> {
     let mut largest_later = BTreeMap::new();
     let is_protected = |seen: &Seen| {
@@ -223,10 +226,11 @@ fn protected_losses(lineage: &Lineage<'_>, ages: &Ages) -> Vec<Seen> {
             return false;
         };
         let kind = (event.database, event.kind == EventKind::Flush);
-        let later: &mut Option<u64> = largest_later.entry(kind).or_default();
-        let is_replaced = *later >= Some(lost.div_ceil(REPLACING_PART));
-        *later = Some(lost).max(*later);
-        !is_replaced || ages.at(event.at_ms) < SPARED_MS
+        let later: &mut Vec<u64> = largest_later.entry(kind).or_default();
+        let replacing = later.partition_point(|other| *other >= lost.div_ceil(REPLACING_PART));
+        later.insert(later.partition_point(|other| *other >= lost), lost);
+        later.truncate(ROUTINE_LOSSES);
+        replacing == 0 || replacing < ROUTINE_LOSSES && ages.at(event.at_ms) < SPARED_MS
     };
     let newest_first = lineage.events(None).into_iter().rev();
     newest_first.filter(is_protected).collect()

@@ -397,7 +397,7 @@ fn no_rule_deletes_the_last_backup_before_a_flush_or_a_mass_deletion() {
             scene.flushall();
         }
         scene.delete(200);
-        // Small flushes do not take its place, and spare a backup only for 30 days.
+        // Small flushes do not take its place, and only the latest ones spare a backup.
         for _ in 0..50 {
             store.pause(24 * 60 * MINUTE_MS);
             scene.fill(0, 3);
@@ -406,8 +406,8 @@ fn no_rule_deletes_the_last_backup_before_a_flush_or_a_mass_deletion() {
             scene.flush(0);
         }
         let pruned = store.prune(&Retention::Scheduled(Keep::default())).unwrap();
-        // Two for the large loss. Those of 30 days and the longest gap, and the one before them.
-        assert_eq!(pruned.kept.len(), 2 + 31 + 1);
+        // Two for the large loss. Those before the last eight flushes, and the newest.
+        assert_eq!(pruned.kept.len(), 2 + 8 + 1);
         assert_eq!(pruned.kept[0], last);
         assert!(pruned.spared.contains_key(&last));
         let pruned = store.prune(&Retention::AllBut(last.clone())).unwrap();

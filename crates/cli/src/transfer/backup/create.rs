@@ -22,7 +22,7 @@ use crate::transfer::summary::counted;
 /// The longest location that a cluster records.
 const LOCATION_BYTES_MAX: usize = 1024;
 
-/// The most spared backups that a summary names. A cache that is often flushed has hundreds.
+/// The most spared backups that a summary names. A cache that is often flushed has more.
 const SPARED_LINES_MAX: usize = 5;
 
 impl Node {
@@ -139,9 +139,8 @@ fn summary(pruned: &Pruned, verb: &str) -> String {
     )];
     for (id, until_ms) in pruned.spared.iter().rev().take(SPARED_LINES_MAX) {
         lines.push(format!(
-            "backup {id} stays because of a flush or mass deletion: at least until {}, and then \
-             until a later one is half as large. `mydatastore backup prune --backup {id}` \
-             deletes it",
+            "backup {id} stays because of a flush or mass deletion, until eight later ones are half \
+             as large, or one after {}. `mydatastore backup prune --backup {id}` deletes it",
             local(*until_ms)
         ));
     }
