@@ -202,6 +202,14 @@ impl Manifest {
         };
         is_lower(&target.bounds, of_all_keys) || is_lower(&target.volatile_limits, of_expiring_keys)
     }
+
+    /// Whether a database of the target may evict a kind of key that `from` has never evicted.
+    pub fn protects_more(&self, from: Keyspace, target: &Source, into: u8) -> bool {
+        let had = |limits: &BTreeMap<u8, u64>| from.is_some_and(|from| limits.contains_key(&from));
+        let evicts_more = target.bounds.contains_key(&into)
+            || target.volatile_limits.contains_key(&into) && !had(&self.volatile_limits);
+        evicts_more && !had(&self.database_limits)
+    }
 }
 
 impl Prepared<'_, '_> {

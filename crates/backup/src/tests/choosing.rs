@@ -839,6 +839,7 @@ fn a_lower_limit_evicts_more_and_a_higher_one_does_not() {
     for (from, limit, expected) in [(0, 99, true), (0, 100, false), (1, 100, true)] {
         target.bounds = [(5, limit)].into();
         assert_eq!(manifest.evicts_less(Some(from), &target, 5), expected);
+        assert_eq!(manifest.protects_more(Some(from), &target, 5), from == 1);
     }
 }
 

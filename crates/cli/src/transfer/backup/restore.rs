@@ -294,6 +294,25 @@ impl Command<'_> {
         ))
     }
 
+    /// Refuses to load keys that were never evicted into a database that would evict them.
+    fn check_eviction(
+        &self,
+        manifest: &Manifest,
+        prepared: &Prepared<'_, '_>,
+    ) -> Result<(), Failure> {
+        let mut loads = prepared.loads.iter().filter(|(_, (_, keys))| *keys > 0);
+        let evicting = loads.find_map(|(into, (from, _))| {
+            into.filter(|into| manifest.protects_more(*from, &self.target, *into))
+        });
+        match evicting {
+            Some(database) if self.resumed.is_none() => Err(Failure::usage(format!(
+                "database {database} would evict restored keys that the backup's has kept: run \
+                 `mydatastore database {database} --unbounded` first"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Leaves out the settings that could evict or hide keys of the target.
     fn spare_existing_keys(
         &self,
@@ -522,6 +541,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         .check_key_count(prepared.key_count())
         .map_err(refused)?;
     command.check_prefix(&options, &prepared)?;
+    command.check_eviction(&manifest, &prepared)?;
     prepared.check_target(&node)?;
     let sizes = prepared.check_sizes(&node.state()?, &Terminal::default());
     sizes.map_err(|error| with_advice(error, &node, id))?;
