@@ -675,6 +675,9 @@ async fn leave_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<LeaveCall>) 
         match step {
             StopStep::TakeLeave(notice) => shared.take_leave(notice).await,
             StopStep::AwaitReplica => shared.await_replica().await,
+            StopStep::ReportConflict => {
+                shared.core.borrow_mut().readiness.has_conflicting_options = true;
+            }
         }
         // The caller may have lost its patience.
         let _ = caller.send(());

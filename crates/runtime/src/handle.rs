@@ -125,6 +125,11 @@ impl NodeHandle {
         self.prepare_stop(StopStep::AwaitReplica).await;
     }
 
+    /// Makes the node unready until it stops, because its options conflict with the cluster's.
+    pub async fn report_conflicting_options(&self) {
+        self.prepare_stop(StopStep::ReportConflict).await;
+    }
+
     async fn prepare_stop(&self, step: StopStep) {
         let (caller, done) = oneshot::channel();
         // If the data thread has ended, or is doing so already, there is nobody to take leave of.

@@ -30,6 +30,8 @@ pub enum Trouble {
     Stopped(String),
     /// The node is told to stop.
     Stopping,
+    /// The node's options conflict with the cluster's, so its ports stay closed.
+    OptionsConflict,
     /// The store is not open yet.
     StoreClosed,
     /// The store reads and does not take everything, and why.
@@ -104,7 +106,7 @@ impl Unserved {
 
 impl Trouble {
     /// All kinds, as metrics name them.
-    pub const KINDS: [&'static str; 24] = [
+    pub const KINDS: [&'static str; 25] = [
         "starting",
         "unborn",
         "joining",
@@ -113,6 +115,7 @@ impl Trouble {
         "log_diverged",
         "stopped",
         "stopping",
+        "options_conflict",
         "store_closed",
         "store_hindered",
         "disk_low",
@@ -142,6 +145,7 @@ impl Trouble {
             Trouble::LogDiverged => "log_diverged",
             Trouble::Stopped(_) => "stopped",
             Trouble::Stopping => "stopping",
+            Trouble::OptionsConflict => "options_conflict",
             Trouble::StoreClosed => "store_closed",
             Trouble::StoreHindered(_) => "store_hindered",
             Trouble::DiskLow { .. } => "disk_low",
@@ -221,6 +225,9 @@ impl fmt::Display for Trouble {
                 "reads from this node's disk keep failing, and so do the requests that need them",
             ),
             Trouble::Stopping => f.write_str("this node is shutting down"),
+            Trouble::OptionsConflict => {
+                f.write_str("this node admits no clients: its options conflict with the cluster's")
+            }
             Trouble::StoreClosed => f.write_str("the store is being opened"),
             Trouble::NoRing => {
                 f.write_str("this node is joining its cluster: it has not received the ring yet")

@@ -38,6 +38,8 @@ pub struct Readiness {
     peers: BTreeMap<NodeId, Reported>,
     /// This node is about to stop, and still serves.
     pub is_leaving: bool,
+    /// This node stores data, and admits no clients.
+    pub has_conflicting_options: bool,
     /// The delay that this node asks of replies that add to its background work, microseconds.
     pub reply_delay_us: u32,
     /// What this node last reported about itself.
@@ -222,6 +224,7 @@ impl Core {
         let low_disk = self.disks.own.filter(DiskSpace::is_low);
         let troubles = [
             readiness.is_leaving.then_some(Trouble::Stopping),
+            (readiness.has_conflicting_options).then_some(Trouble::OptionsConflict),
             readiness.hindrance.clone().map(Trouble::StoreHindered),
             self.time.trouble(now, &self.clock, floor),
             self.time

@@ -21,7 +21,7 @@ const CHECK_NETWORK: &str = "Check for packet loss, a wrong MTU, and a process t
     CPU time. The warning ends after 10 s of answers in time.";
 
 /// What to do about each kind of trouble, the most fundamental first.
-const ADVICE: [(&str, &str); 16] = [
+const ADVICE: [(&str, &str); 17] = [
     (
         "stopped",
         "Its disk has failed. Repair it and restart the node. If in doubt, keep its data \
@@ -30,6 +30,10 @@ const ADVICE: [(&str, &str); 16] = [
     (
         "refused",
         "The node's log gives the reason, and explains how it can join as a new node.",
+    ),
+    (
+        "options_conflict",
+        "The node's log names the option. Correct it, and restart the node.",
     ),
     (
         "awaiting_upgrade",

@@ -128,6 +128,7 @@ impl Launch {
             Outcome::Applied(warnings) => warnings,
             // The cluster has just begun to count on this node, perhaps for its quorums.
             Outcome::Refused(why) if self.own_options.is_new => {
+                handle.report_conflicting_options().await;
                 gate.explain(&format!("this node admits no clients. {why}"));
                 return pending().await;
             }
