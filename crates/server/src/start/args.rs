@@ -225,15 +225,21 @@ impl StartArgs {
     }
 }
 
-/// The password of the user `default`: from a flag, else from a variable, else from redis.conf.
+/// The password of the user `default`: from a flag, else from a variable, else from redis.conf. An
+/// empty flag gives way to a variable, because it may come from another one that is not set.
 pub(super) fn password(
     directive: Option<(String, Origin)>,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<(String, String)>, Failure> {
-    let directive = match directive {
-        Some((password, Origin::Flag)) => return Ok(Some((password, IN_OPTION.to_owned()))),
-        other => other,
-    };
+    let directive = directive.map(|(password, origin)| match origin {
+        Origin::Flag => (password, IN_OPTION.to_owned()),
+        _ => (password, IN_FILE.to_owned()),
+    });
+    let is_given_flag =
+        |(password, source): &(String, String)| source == IN_OPTION && !password.is_empty();
+    if directive.as_ref().is_some_and(is_given_flag) {
+        return Ok(directive);
+    }
     for name in PASSWORD_VARIABLES {
         let set = |name: &str| env(name).filter(|value| !value.is_empty());
         let file_name = format!("{name}_FILE");
@@ -244,13 +250,12 @@ pub(super) fn password(
             return Ok(Some((password, name.to_owned())));
         }
     }
-    Ok(directive.map(|(password, _)| (password, IN_FILE.to_owned())))
+    refuse_password_in_options(env)?;
+    Ok(directive)
 }
 
-/// Keeps a node without a password from starting where another image would have had one.
-pub(super) fn refuse_password_in_options(
-    env: &dyn Fn(&str) -> Option<String>,
-) -> Result<(), Failure> {
+/// Keeps a node from ignoring the password that another image would have used.
+fn refuse_password_in_options(env: &dyn Fn(&str) -> Option<String>) -> Result<(), Failure> {
     let restricts = |word: &str| matches!(word, "--requirepass" | "--user" | "--aclfile");
     let has_password = |options: String| options.split([' ', '=', '"', '\'']).any(restricts);
     let mut names = OPTION_VARIABLES.into_iter();
@@ -299,6 +304,9 @@ mod tests {
             assert_eq!(chosen(Origin::File, variable), "variable");
         }
         assert_eq!(chosen(Origin::File, "OTHER"), "directive");
+        let env = |name: &str| (name == "REDIS_PASSWORD").then(|| "variable".to_owned());
+        let beside_empty_flag = password(Some((String::new(), Origin::Flag)), &env);
+        assert_eq!(beside_empty_flag.unwrap().unwrap().0, "variable");
     }
 
     #[test]
@@ -308,7 +316,9 @@ mod tests {
             ("--save 60 1", false),
         ] {
             let env = |name: &str| (name == "REDIS_ARGS").then(|| options.to_owned());
-            assert_eq!(refuse_password_in_options(&env).is_err(), is_refused);
+            for directive in [None, Some((String::new(), Origin::File))] {
+                assert_eq!(password(directive, &env).is_err(), is_refused);
+            }
         }
     }
 }

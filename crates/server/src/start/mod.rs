@@ -271,7 +271,7 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
 fn take_password(translation: &mut Translation, effective: &mut Effective) -> Result<(), Failure> {
     let Some((password, source)) = args::password(translation.password.take(), &environment)?
     else {
-        return args::refuse_password_in_options(&environment);
+        return Ok(());
     };
     let is_in_file = source == args::IN_FILE;
     if translation.ignores_password {

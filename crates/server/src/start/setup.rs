@@ -5,8 +5,8 @@
 //!
 //! 1. An [edit](crate::option_history) applies. A value that the cluster knows changes nothing, so
 //!    an older file undoes no later change.
-//! 2. Any other value that is not in force is a *conflict*, and so is an edit that would evict keys
-//!    which a command has protected. No option is ignored in any other way.
+//! 2. Any other value that is not in force is a *conflict*, and so is an edit that would undo
+//!    what a command has changed. No option is ignored in any other way.
 //! 3. A start with a conflict changes and records nothing, unless the user has said what is to win.
 
 mod limits;
@@ -119,17 +119,20 @@ impl ClusterSetup {
         is_founder: bool,
     ) -> Result<Outcome, String> {
         let view = handle.view();
-        let is_alone = is_founder || view.members.len() == 1;
+        let is_alone = is_founder || limits::has_always_been_alone(&view);
         let mut history = own.compare(&view);
         if let Some(events) = self.events.filter(|_| !own.has_record()) {
             cluster_settings::use_old_record(events, &mut history, &view);
         }
 
         let limits = self.limits();
-        let mut plan = if is_founder || own.is_new && is_unused_by_others(&view) {
+        let change = history.change(limits::OPTION);
+        let is_first = own.is_new && change == Change::First && is_on_first_ring(&view);
+        let mut plan = if is_founder || is_first {
             Plan::for_all(limits, &view)
+        } else if limits.is_none() && self.has_file && !own.has_record() {
+            Plan::of_file_without_limits(&view)
         } else {
-            let change = history.change(limits::OPTION);
             Plan::of(limits, change, own.last_value(limits::OPTION), &view)
         };
         let mut conflicts = BTreeMap::new();
@@ -137,25 +140,37 @@ impl ClusterSetup {
             conflicts.insert(limits::OPTION.to_owned(), reason);
         }
         if !is_alone {
-            let options = self.unsettled(&history, handle).await.into_iter();
-            conflicts.extend(options.map(|option| (option, UNSETTLED.to_owned())));
+            let mut options = self.unsettled(&history, handle).await;
+            if self.has_file && own.is_new {
+                options.extend(self.missing_users(&view));
+            }
+            conflicts.extend(
+                options
+                    .into_iter()
+                    .map(|option| (option, UNSETTLED.to_owned())),
+            );
         }
         match self.on_conflict {
             OnConflict::Refuse if !conflicts.is_empty() => {
                 return Ok(Outcome::Refused(refusal(&conflicts)));
             }
-            OnConflict::Refuse | OnConflict::Skip => {}
+            OnConflict::Refuse => {}
+            OnConflict::Skip => {
+                for option in conflicts.keys().filter(|option| *option != limits::OPTION) {
+                    history.set_change(option, Change::Known);
+                }
+            }
             OnConflict::Apply => {
                 for option in conflicts.keys() {
                     history.set_change(option, Change::Edit);
                 }
                 if conflicts.contains_key(limits::OPTION) {
-                    plan = Plan::for_all(limits, &view);
+                    plan = Plan::for_all(limits.or(Some(Limits::NONE)), &view);
                 }
             }
         }
 
-        let mut warnings = self.change_users(&history, handle, is_alone).await?;
+        let mut warnings = self.change_users(&mut history, handle, is_alone).await?;
         warnings.extend(plan.apply(limits, &mut history, handle).await?);
         if let Some(events) = self.events {
             let change = history.change(cluster_settings::OPTION);
@@ -174,8 +189,8 @@ impl ClusterSetup {
         handle: &NodeHandle,
     ) -> Result<(), String> {
         let view = handle.view();
-        let is_alone = view.members.len() == 1;
-        self.change_users(&own.compare(&view), handle, is_alone)
+        let is_alone = limits::has_always_been_alone(&view);
+        self.change_users(&mut own.compare(&view), handle, is_alone)
             .await
             .map(drop)
     }
@@ -193,13 +208,9 @@ fn refusal(conflicts: &BTreeMap<String, String>) -> String {
     )
 }
 
-/// Whether a new node is the first to set the cluster up: it has always been alone, or `init` has
-/// formed the cluster while its nodes were waiting.
-fn is_unused_by_others(view: &ClusterView) -> bool {
-    let is_newborn = view.topology.version.0 == 1
-        && view.standing == MemberState::Active
-        && view.members.values().all(|member| member.boot <= 1);
-    is_newborn || limits::has_always_been_alone(view)
+/// Whether the node has taken part in forming the cluster, with other hosts or by `init`.
+fn is_on_first_ring(view: &ClusterView) -> bool {
+    view.topology.version.0 == 1 && view.standing == MemberState::Active
 }
 
 async fn change(handle: &NodeHandle, what: &str, errand: Errand) -> Result<(), String> {

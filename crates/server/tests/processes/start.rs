@@ -464,10 +464,11 @@ fn a_new_node_with_options_that_the_cluster_has_never_had_admits_no_clients() {
     let token = format!("{}/token", PORT + FIRST);
     let join = ["--join", &address(FIRST, 9101), "--token-file", &token];
     let launch = |number, password: &str, user: &str, policy: &str| {
-        let conf = format!(
-            "requirepass \"{password}\"\nuser app on >{user} +@all\nmaxmemory 1mb\n\
-             maxmemory-policy {policy}"
-        );
+        let mut conf =
+            format!("requirepass \"{password}\"\nmaxmemory 1mb\nmaxmemory-policy {policy}");
+        if !user.is_empty() {
+            conf = format!("{conf}\nuser app on >{user} +@all");
+        }
         fs::write(root.join("redis.conf"), conf).unwrap();
         let join = if number == SECOND { &join[..] } else { &[] };
         Node::start(root, number, &[&["redis.conf"], join].concat())
@@ -479,11 +480,23 @@ fn a_new_node_with_options_that_the_cluster_has_never_had_admits_no_clients() {
         ("mistyped", "old", "allkeys-lru", "requirepass"),
         (PASSWORD, "new", "allkeys-lru", "user app"),
         (PASSWORD, "old", "noeviction", "maxmemory"),
+        (PASSWORD, "", "allkeys-lru", "user app"),
     ] {
+        let _ = fs::remove_file(root.join(format!("{SECOND}.log")));
         let second = launch(SECOND, password, user, policy);
         let refusal = format!("admits no clients. `{option}` conflicts");
         eventually(|| second.logged().contains(&refusal));
         assert!(Client::connect(PORT + SECOND).is_err());
+        let url = format!(
+            "redis://:{}@localhost:{}",
+            PASSWORD.replace(' ', "%20"),
+            PORT + FIRST
+        );
+        eventually(|| {
+            mydatastore(&["status", "--node", &url])
+                .1
+                .contains("options conflict")
+        });
     }
 
     // A value that a command has put into force is no conflict.
@@ -492,6 +505,16 @@ fn a_new_node_with_options_that_the_cluster_has_never_had_admits_no_clients() {
     let second = launch(SECOND, PASSWORD, "new", "allkeys-lru");
     second.says("REDIS_URL=");
     logged_in(SECOND);
+
+    // The first node's file gets that edit too late.
+    let change = ["ACL", "SETUSER", "app", "resetpass", ">newest"];
+    assert_eq!(logged_in(FIRST).call(&change).unwrap(), "+OK");
+    drop(first);
+    let (code, log) = launch(FIRST, PASSWORD, "new", "allkeys-lru").ends();
+    assert!(
+        code == Some(3) && log.contains("`user app` conflicts"),
+        "{log}"
+    );
 }
 
 #[test]

@@ -41,6 +41,12 @@ pub(super) struct Limits {
 }
 
 impl Limits {
+    /// As with `noeviction`.
+    pub(super) const NONE: Limits = Limits {
+        bytes_max: None,
+        is_volatile: false,
+    };
+
     /// As a value of the cluster's history: the size, and three flags below it.
     pub(super) fn encode(limits: Option<Limits>) -> u64 {
         limits.map_or(LEFT_OUT, |limits| {
@@ -83,7 +89,7 @@ fn is_in_force(limit: Limit, view: &ClusterView) -> bool {
 
 /// A bit for each database that a command has exempted from eviction, while options set `replaced`.
 fn exempt_databases(replaced: Limit, view: &ClusterView) -> u64 {
-    if replaced.is_none() {
+    if replaced.is_none() && is_in_force(None, view) {
         return option_history::latest(&view.declarations, EXEMPT).unwrap_or(0);
     }
     databases_with(None, view).fold(0, |bits, database| bits | (1 << database))
@@ -110,6 +116,14 @@ impl Plan {
         let differing = (0..DATABASE_COUNT).filter(|database| view.limit_of(*database) != wanted);
         Plan {
             changes: differing.map(|database| (database, wanted)).collect(),
+            ..Plan::default()
+        }
+    }
+
+    /// For a node without a record, whose file may or may not have had a policy before.
+    pub(super) fn of_file_without_limits(view: &ClusterView) -> Plan {
+        Plan {
+            is_unsettled: !is_in_force(None, view),
             ..Plan::default()
         }
     }
@@ -338,6 +352,11 @@ mod tests {
         view.bounds.remove(&3);
         let plan = edit(Some(all_keys(Some(50))), Some(all_keys(Some(100))), &view);
         assert_eq!(plan, Plan::default());
+        let after_a_gap = edit(None, Some(all_keys(Some(100))), &view);
+        assert_eq!(
+            (after_a_gap.changes, after_a_gap.overruled),
+            (vec![], vec![3])
+        );
     }
 
     #[test]
@@ -384,6 +403,8 @@ mod tests {
         let plan = |members| Plan::of(Some(all_keys(None)), Change::First, None, &cache(members));
         assert_eq!(plan(1).changes.len(), 16);
         assert!(plan(3).conflict().is_some());
+        assert!(Plan::of_file_without_limits(&cache(3)).conflict().is_some());
+        assert_eq!(Plan::of_file_without_limits(&cluster(3)).conflict(), None);
     }
 
     #[test]

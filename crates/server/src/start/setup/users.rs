@@ -2,9 +2,10 @@
 //!
 //! **Invariants**
 //!
-//! 1. While a node is the only member, its users and its password apply at every start, as in
+//! 1. While a node has never had peers, its users and its password apply at every start, as in
 //!    Redis. So do those of the nodes that form a cluster together, once.
-//! 2. In a larger cluster only edits apply, and what the cluster has never had.
+//! 2. Otherwise only edits apply, and what the cluster has never had. An edit does not replace what
+//!    a command has changed since options last set that user, because it may be the older one.
 //! 3. A password that is left out stays until it is replaced. An empty one is no edit, because a
 //!    variable that is not set gives one.
 //! 4. A user that was deleted in this node's files is deleted, and `rename-command` applies to all
@@ -18,9 +19,10 @@ use mds_cluster::ClusterView;
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
 use mds_types::NodeId;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ClusterSetup, change, old_users};
-use crate::option_history::{Change, History, LEFT_OUT, OwnOptions, Value};
+use crate::option_history::{self, Change, History, LEFT_OUT, OwnOptions, Value};
 
 /// The names of options in the [`History`].
 const PASSWORD: &str = "requirepass";
@@ -34,6 +36,22 @@ const USER_MISSING: &str = "this node's files declare a user that the cluster ha
 
 fn user_option(name: &str) -> String {
     format!("{USER_PREFIX}{name}")
+}
+
+/// The name under which the history has the [`state_of`] a user after options have set it.
+fn state_name(name: &str) -> String {
+    format!("state of user {name}")
+}
+
+fn state_of(name: &str, view: &ClusterView) -> u64 {
+    let line = view.access.users.get(name);
+    line.map_or(LEFT_OUT, |line| xxh3_64(line.as_bytes()))
+}
+
+/// Whether a command has changed a user since options last set it.
+fn is_changed_by_command(name: &str, view: &ClusterView) -> bool {
+    let set = option_history::latest(&view.declarations, &state_name(name));
+    set.is_some_and(|state| state != state_of(name, view))
 }
 
 /// What this node is the first to ask of the cluster.
@@ -103,28 +121,51 @@ impl ClusterSetup {
         Ok(())
     }
 
-    /// The options that are neither known, nor edits, nor in force, in a cluster of several nodes.
+    /// The options that are not in force, and are neither known nor edits that may apply.
     pub(super) async fn unsettled_users(
         &self,
         history: &History,
         handle: &NodeHandle,
     ) -> Vec<String> {
         let view = handle.view();
-        let edits = Edits::of(history, &view);
         let mut options = Vec::new();
         for (option, change) in history.changes() {
-            if matches!(change, Change::Known | Change::Edit) {
+            let user = option.strip_prefix(USER_PREFIX);
+            if user.is_none() && option != PASSWORD {
                 continue;
             }
-            let is_unsettled = match option.strip_prefix(USER_PREFIX) {
-                Some(name) => !edits.users.contains(name) && !self.is_in_force(name, &view),
-                None => option == PASSWORD && self.has_wrong_password(handle).await,
+            let name = user.unwrap_or(DEFAULT);
+            let is_deleted = user.is_some() && !self.users.contains_key(name);
+            let is_doubtful = match change {
+                Change::Known => false,
+                Change::Edit => !is_deleted && is_changed_by_command(name, &view),
+                Change::First => view.access.users.contains_key(name),
+                Change::Unsettled => true,
             };
+            let is_unsettled = is_doubtful
+                && match user {
+                    Some(name) => !self.is_in_force(name, &view),
+                    None => self.has_wrong_password(handle).await,
+                };
             if is_unsettled {
                 options.push(option.clone());
             }
         }
         options
+    }
+
+    /// The users that the files of other members have declared, and this node's files lack.
+    pub(super) fn missing_users(&self, view: &ClusterView) -> Vec<String> {
+        let others = view.access.users.keys();
+        let others = others.filter(|name| *name != DEFAULT && !self.users.contains_key(*name));
+        let is_declared = |option: &String| {
+            let latest = option_history::latest(&view.declarations, option);
+            latest.is_some_and(|value| value != LEFT_OUT)
+        };
+        others
+            .map(|name| user_option(name))
+            .filter(is_declared)
+            .collect()
     }
 
     /// Whether the cluster has this user as the options declare it, or lacks it as they do.
@@ -173,6 +214,10 @@ impl ClusterSetup {
         };
         if let Some(rule) = rule {
             let rules = changes.entry(DEFAULT.to_owned()).or_default();
+            // A deleted line such as `user default off` must not keep the password from working.
+            if edits.users.contains(DEFAULT) && !self.users.contains_key(DEFAULT) {
+                rules.extend(["reset", "on", "~*", "&*", "+@all"].map(str::to_owned));
+            }
             rules.extend(["resetpass".to_owned(), rule]);
         }
         // The node denies them with any change, even an empty one.
@@ -199,7 +244,7 @@ impl ClusterSetup {
     /// Returns a sentence for each ignored option.
     pub(super) async fn change_users(
         &self,
-        history: &History,
+        history: &mut History,
         handle: &NodeHandle,
         is_alone: bool,
     ) -> Result<Vec<&'static str>, String> {
@@ -219,6 +264,18 @@ impl ClusterSetup {
             let what = format!("delete the user {name}");
             change(handle, &what, Errand::DeleteUsers { names }).await?;
             tracing::info!(target: "mds_audit", name, "user deleted: no file declares it any more");
+        }
+        let after = handle.view();
+        // A denial alone leaves the changes of a command in place.
+        let replaced = changes
+            .iter()
+            .filter(|(name, rules)| !rules.is_empty() || !is_changed_by_command(name, &view));
+        let replaced = BTreeSet::from_iter(replaced.map(|(name, _)| name).chain(&edits.users));
+        for name in replaced {
+            let state = state_of(name, &after);
+            if option_history::latest(&after.declarations, &state_name(name)) != Some(state) {
+                history.remark(&state_name(name), state);
+            }
         }
         let mut warnings = Vec::new();
         let is_missing =
@@ -287,5 +344,16 @@ mod tests {
         let all = rules(&both, 1, false).unwrap();
         assert_eq!(all, "reset nopass resetpass >new");
         assert_eq!(rules(&both, 3, true).unwrap(), "", "only the denial");
+
+        let view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        let line_deleted = Edits {
+            users: [DEFAULT.to_owned()].into(),
+            has_new_password: true,
+        };
+        let changes = with(Some("new")).user_changes(&view, &line_deleted, false);
+        assert_eq!(
+            changes[DEFAULT].join(" "),
+            "reset on ~* &* +@all resetpass >new"
+        );
     }
 }
