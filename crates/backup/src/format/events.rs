@@ -22,8 +22,10 @@ pub(super) const LOST_PART: u64 = 10;
 const WINDOW_MS: u64 = 60_000;
 pub(super) const LOST_KEYS_MIN: u64 = 100;
 
-/// The latest events of each kind that a chain remembers. The last one of a keyspace stays.
+/// The latest events of each kind that a chain remembers. The last one of a keyspace stays, and
+/// so do the largest losses, because pruning has to know them.
 const EVENTS_MAX: usize = 64;
+const LARGEST_KEPT: usize = 16;
 
 /// Something that a user may want to undo, or has to know before a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -277,16 +279,21 @@ impl Watch {
         match self.events.iter_mut().rfind(goes_on) {
             Some(earlier) => {
                 earlier.at_ms = event.at_ms;
-                earlier.keys[1] = event.keys[1];
+                earlier.keys[1] = earlier.keys[1].min(event.keys[1]);
             }
             None => self.events.push(event),
         }
         let events = &self.events;
         let of_kind = events.iter().filter(|event| event.kind == kind);
-        if of_kind.count() > EVENTS_MAX {
+        let mut losses = Vec::from_iter(of_kind.map(Event::lost_keys));
+        if losses.len() > EVENTS_MAX {
+            losses.sort_unstable();
+            let largest_dropped = losses[losses.len() - 1 - LARGEST_KEPT];
             let is_superseded = |index: &usize| {
                 let event = &events[*index];
-                event.kind == kind && events[index + 1..].iter().any(|later| later.is_like(event))
+                event.kind == kind
+                    && event.lost_keys() <= largest_dropped
+                    && events[index + 1..].iter().any(|later| later.is_like(event))
             };
             if let Some(oldest) = (0..events.len()).find(is_superseded) {
                 self.events.remove(oldest);
@@ -313,6 +320,16 @@ impl Event {
             EventKind::MassDeletion => before.checked_sub(after).filter(|lost| *lost > after),
             EventKind::Gap => None,
         }
+    }
+
+    /// Whether both are parts of one mass deletion, during which another backup has begun.
+    pub(super) fn continues(&self, earlier: &Event) -> bool {
+        let left = earlier.keys[1];
+        self.kind == EventKind::MassDeletion
+            && self.is_like(earlier)
+            && self.before_ms <= earlier.at_ms.saturating_add(WINDOW_MS)
+            && self.keys[0] <= left + left / LOST_PART
+            && self.keys[1] < left
     }
 
     fn is_like(&self, other: &Event) -> bool {
@@ -356,6 +373,24 @@ mod tests {
         let found = Vec::from_iter(found.iter().map(|it| (it.before_ms, it.at_ms, it.keys)));
         assert_eq!(found, [(2_000, 5_000, [10_000, 4_000])]);
         assert_eq!(of((0..500).map(|it| 10_000 - 5 * it).collect()), []);
+    }
+
+    #[test]
+    fn neither_a_refill_nor_many_small_deletions_hide_a_large_one() {
+        let idle = [20; 61];
+        let drains = (0..2 * EVENTS_MAX).flat_map(|_| [300].into_iter().chain(idle));
+        let counts = [5_000, 5_000, 20, 3_200, 3_000].into_iter();
+        let found = events(
+            counts
+                .chain(idle)
+                .chain(drains)
+                .map(|keys| [(keys, 0), (0, 0)]),
+        );
+        assert_eq!(found.len(), EVENTS_MAX);
+        assert_eq!(found[0].lost_keys(), Some(4_980));
+
+        let found = events([5_000, 20, 3_200, 3_000].map(|keys| [(keys, 0), (0, 0)]));
+        assert_eq!(found[0].keys, [5_000, 20]);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use mds_types::planted;
 
 use super::catalog::{AHEAD_MS_MAX, Catalog, Entry};
 use super::chain::is_on_probation;
-use super::events::EventKind;
+use super::events::{Event, EventKind};
 use super::lineage::{Lineage, Seen};
 use super::time::timestamp;
 
@@ -216,12 +216,40 @@ impl Verdict {
     }
 }
 
+/// The events, the oldest first. Each has its parts, if it has gone on beside several backups.
+fn whole_events(lineage: &Lineage<'_>) -> Vec<Vec<Seen>> {
+    let mut wholes = Vec::<Vec<Seen>>::new();
+    let mut latest = BTreeMap::new();
+    for seen in lineage.events(None) {
+        let database = seen.event.database;
+        let earlier = latest
+            .get(&database)
+            .map(|index: &usize| &mut wholes[*index]);
+        let goes_on = |parts: &&mut Vec<Seen>| {
+            let last = parts.last();
+            last.is_some_and(|last| seen.event.continues(&last.event))
+        };
+        if let Some(parts) = earlier.filter(goes_on) {
+            parts.push(seen);
+        } else {
+            latest.insert(database, wholes.len());
+            wholes.push(vec![seen]);
+        }
+    }
+    wholes
+}
+
 /// The losses whose last copies stay, the newest first. Their number grows only with the logarithm
 /// of the largest loss.
 fn protected_losses(lineage: &Lineage<'_>, ages: &Ages) -> Vec<Seen> {
     let mut largest_later = BTreeMap::new();
-    let is_protected = |seen: &Seen| {
-        let event = &seen.event;
+    let is_protected = |parts: &Vec<Seen>| {
+        let first = &parts[0].event;
+        let last = &parts[parts.len() - 1].event;
+        let event = Event {
+            keys: [first.keys[0], last.keys[1]],
+            ..last.clone()
+        };
         let Some(lost) = event.lost_keys() else {
             return false;
         };
@@ -232,8 +260,8 @@ fn protected_losses(lineage: &Lineage<'_>, ages: &Ages) -> Vec<Seen> {
         later.truncate(ROUTINE_LOSSES);
         replacing == 0 || replacing < ROUTINE_LOSSES && ages.at(event.at_ms) < SPARED_MS
     };
-    let newest_first = lineage.events(None).into_iter().rev();
-    newest_first.filter(is_protected).collect()
+    let newest_first = whole_events(lineage).into_iter().rev();
+    newest_first.filter(is_protected).flatten().collect()
 }
 
 impl Policy {

@@ -434,6 +434,25 @@ fn a_mass_deletion_is_remembered_when_the_database_has_filled_again() {
 }
 
 #[test]
+fn a_deletion_counts_as_a_whole_if_a_backup_is_taken_in_its_middle() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 500);
+    let last = scene.back_up();
+    for count in [200, 500] {
+        scene.delete(count);
+        store.pause(MINUTE_MS);
+        scene.back_up();
+    }
+    for _ in 0..3 {
+        scene.prune_as_schedule(Keep::default());
+        store.pause(MINUTE_MS);
+        scene.back_up();
+    }
+    assert_eq!(scene.catalog().entries[0].description.id, last);
+}
+
+#[test]
 fn only_a_loss_of_the_same_kind_replaces_another_and_only_after_30_days() {
     const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
     for are_flushes in [[true, true], [true, false], [false, false]] {
