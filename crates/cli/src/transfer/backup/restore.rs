@@ -1,7 +1,7 @@
 //! `backup restore` and `backup abort`.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -294,15 +294,34 @@ impl Command<'_> {
         ))
     }
 
+    /// The databases whose limits an undo removes, because its instant had none.
+    fn limits_to_undo(&self, manifest: &Manifest, options: &Restore) -> Vec<u8> {
+        if self.args.undo.is_none() || !options.prefix.is_empty() {
+            return Vec::new();
+        }
+        let target = &self.target;
+        let present = [&target.bounds, &target.volatile_limits, &target.size_caps];
+        let before = [
+            &manifest.database_limits,
+            &manifest.volatile_limits,
+            &manifest.size_caps,
+        ];
+        let limited = present.into_iter().flat_map(BTreeMap::keys).copied();
+        let is_new = |database: &u8| before.iter().all(|limits| !limits.contains_key(database));
+        limited.filter(is_new).collect()
+    }
+
     /// Refuses to load keys that were never evicted into a database that would evict them.
     fn check_eviction(
         &self,
         manifest: &Manifest,
         prepared: &Prepared<'_, '_>,
+        unlimited: &[u8],
     ) -> Result<(), Failure> {
         let mut loads = prepared.loads.iter().filter(|(_, (_, keys))| *keys > 0);
         let evicting = loads.find_map(|(into, (from, _))| {
-            into.filter(|into| manifest.protects_more(*from, &self.target, *into))
+            into.filter(|into| !unlimited.contains(into))
+                .filter(|into| manifest.protects_more(*from, &self.target, *into))
         });
         match evicting {
             Some(database) if self.resumed.is_none() => Err(Failure::usage(format!(
@@ -416,6 +435,8 @@ struct Steps<'a> {
     command: &'a Command<'a>,
     options: &'a Restore,
     settings: &'a Settings,
+    /// The databases whose limits are removed.
+    unlimited: &'a [u8],
     loads_keys: bool,
     way_back: Option<WayBack<'a>>,
     consent: Consent,
@@ -480,7 +501,11 @@ impl Hooks for Steps<'_> {
     }
 
     fn before_opening(&self) -> Result<()> {
-        self.command.node.add_settings(self.settings)
+        let node = self.command.node;
+        for database in self.unlimited {
+            node.remove_limit(*database)?;
+        }
+        node.add_settings(self.settings)
     }
 }
 
@@ -541,7 +566,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         .check_key_count(prepared.key_count())
         .map_err(refused)?;
     command.check_prefix(&options, &prepared)?;
-    command.check_eviction(&manifest, &prepared)?;
+    let unlimited = command.limits_to_undo(&manifest, &options);
+    command.check_eviction(&manifest, &prepared, &unlimited)?;
     prepared.check_target(&node)?;
     let sizes = prepared.check_sizes(&node.state()?, &Terminal::default());
     sizes.map_err(|error| with_advice(error, &node, id))?;
@@ -562,6 +588,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         command: &command,
         options: &options,
         settings: &settings,
+        unlimited: &unlimited,
         loads_keys,
         way_back: command.way_back(&options, &prepared),
         consent: Consent {

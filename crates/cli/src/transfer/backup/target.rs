@@ -49,6 +49,11 @@ impl Node {
         })
     }
 
+    pub(super) fn remove_limit(&self, database: u8) -> Result<()> {
+        let path = format!("/v1/databases/{database}");
+        self.put(path, &json!({ "bytes_max": null }))
+    }
+
     /// Sets all but the user `default`, as whom this command may be logged in.
     pub(super) fn add_settings(&self, settings: &Settings) -> Result<()> {
         for (name, rules) in &settings.users {
