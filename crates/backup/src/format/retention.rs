@@ -199,10 +199,12 @@ impl Verdict {
     fn spare(&mut self, lineage: &Lineage<'_>, ages: &Ages) {
         let losses = protected_losses(lineage, ages);
         for seen in &losses {
-            let id = &seen.backup;
-            if self.backups.remove(id) || self.chains.remove(id) {
-                let until_ms = seen.event.at_ms.saturating_add(SPARED_MS);
-                self.spared.insert(id.clone(), until_ms);
+            let earlier = before_start(seen, lineage);
+            for id in earlier.into_iter().chain([seen.backup.as_str()]) {
+                if self.backups.remove(id) || self.chains.remove(id) {
+                    let until_ms = seen.event.at_ms.saturating_add(SPARED_MS);
+                    self.spared.insert(id.to_owned(), until_ms);
+                }
             }
         }
         // A loss between two backups is not stored. It is found by comparing them.
@@ -214,6 +216,18 @@ impl Verdict {
             }
         }
     }
+}
+
+/// The backup before that of a mass deletion, if the deletion may have begun between the two.
+fn before_start<'a>(seen: &Seen, lineage: &Lineage<'a>) -> Option<&'a str> {
+    let event = &seen.event;
+    let neighbours = lineage.entries.array_windows();
+    let mut neighbours = neighbours.map(|[(_, earlier), (_, later)]| (*earlier, *later));
+    let (earlier, own) = neighbours.find(|(_, later)| later.id() == seen.backup)?;
+    let was_shrinking = event.kind == EventKind::MassDeletion
+        && event.before_ms == own.base.at_ms
+        && earlier.last.keys_of(event.database) > event.keys[0];
+    was_shrinking.then(|| earlier.id())
 }
 
 /// The events, the oldest first. Each has its parts, if it has gone on beside several backups.

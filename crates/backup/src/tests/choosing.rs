@@ -435,21 +435,23 @@ fn a_mass_deletion_is_remembered_when_the_database_has_filled_again() {
 
 #[test]
 fn a_deletion_counts_as_a_whole_if_a_backup_is_taken_in_its_middle() {
-    let (cluster, store) = Default::default();
-    let scene = Scene::of(&cluster, &store);
-    scene.fill(0, 500);
-    let last = scene.back_up();
-    for count in [200, 500] {
-        scene.delete(count);
-        store.pause(MINUTE_MS);
-        scene.back_up();
+    for first_part in [30, 200] {
+        let (cluster, store) = Default::default();
+        let scene = Scene::of(&cluster, &store);
+        scene.fill(0, 500);
+        let last = scene.back_up();
+        for count in [first_part, 500] {
+            scene.delete(count);
+            store.pause(MINUTE_MS);
+            scene.back_up();
+        }
+        for _ in 0..3 {
+            scene.prune_as_schedule(Keep::default());
+            store.pause(MINUTE_MS);
+            scene.back_up();
+        }
+        assert_eq!(scene.catalog().entries[0].description.id, last);
     }
-    for _ in 0..3 {
-        scene.prune_as_schedule(Keep::default());
-        store.pause(MINUTE_MS);
-        scene.back_up();
-    }
-    assert_eq!(scene.catalog().entries[0].description.id, last);
 }
 
 #[test]
