@@ -33,7 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// How the parts of all nodes become a reply.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// This answer, whoever is silent.
+    /// This answer, even if some nodes are silent.
     Known(Answer),
     /// As `Known`. Messages for the client follow it.
     Confirmation(Reply),

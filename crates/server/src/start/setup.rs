@@ -226,3 +226,26 @@ async fn change(handle: &NodeHandle, what: &str, errand: Errand) -> Result<(), S
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use mds_cluster::{MemberStage, MemberView};
+    use mds_types::{IncarnationId, MemberInfo};
+
+    use super::*;
+
+    pub(super) fn cluster(members: u64) -> ClusterView {
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        let member = MemberView {
+            incarnation: IncarnationId(1),
+            boot: 1,
+            boot_nonce: 1,
+            info: MemberInfo::default(),
+            stage: MemberStage::Active,
+        };
+        view.members = (0..members)
+            .map(|id| (NodeId(id), member.clone()))
+            .collect();
+        view
+    }
+}

@@ -541,11 +541,22 @@ fn an_upgrade_refuses_options_that_are_not_in_force() {
         code == Some(3) && log.contains("`requirepass` conflicts"),
         "{log}"
     );
-    let _second = started(
+    let second = started(
         SECOND,
         &["--requirepass", PASSWORD, "--conflicting-options", "apply"],
     );
-    logged_in(SECOND);
+
+    // A command on other rules of the user is no reason to refuse the next password.
+    let rule = ["ACL", "SETUSER", "default", "-flushall"];
+    assert_eq!(logged_in(SECOND).call(&rule).unwrap(), "+OK");
+    drop(second);
+    drop(started(SECOND, &["--requirepass", "interim"]));
+    let second = started(SECOND, &["--requirepass", PASSWORD]);
+    let password = ["ACL", "SETUSER", "default", ">newest"];
+    assert_eq!(logged_in(SECOND).call(&password).unwrap(), "+OK");
+    drop(second);
+    let older = Node::start(root, SECOND, &["--requirepass", "older"]);
+    assert_eq!(older.ends().0, Some(3));
 }
 
 #[test]
@@ -881,8 +892,19 @@ fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
     let undo = lines.find_map(|line| line.strip_prefix("  mydatastore backup "));
     let undo = undo.unwrap_or_else(|| panic!("{restored}"));
     assert!(backup(&undo.replace("--db 0", "--db 0,1")).contains("--undo works only"));
+    let cache = [
+        "CONFIG",
+        "SET",
+        "maxmemory",
+        "1mb",
+        "maxmemory-policy",
+        "allkeys-lru",
+    ];
+    assert_eq!(client.call(&cache).unwrap(), "+OK");
     backup(undo);
     assert_eq!(client.call(&["GET", "k"]).unwrap(), "third!");
+    let limit = client.call(&["CONFIG", "GET", "maxmemory"]);
+    assert_eq!(limit.unwrap(), "maxmemory 0");
 
     // A clean stop stores the last write. The same command on an empty disk begins to back up an
     // empty cluster.

@@ -253,26 +253,10 @@ mod tests {
     use std::sync::Arc;
 
     use mds_cluster::state::Declaration;
-    use mds_cluster::{MemberStage, MemberView};
-    use mds_types::{IncarnationId, MemberInfo, NodeId};
     use xxhash_rust::xxh3::xxh3_64;
 
+    use super::super::tests::cluster;
     use super::*;
-
-    fn cluster(members: u64) -> ClusterView {
-        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
-        let member = MemberView {
-            incarnation: IncarnationId(1),
-            boot: 1,
-            boot_nonce: 1,
-            info: MemberInfo::default(),
-            stage: MemberStage::Active,
-        };
-        view.members = (0..members)
-            .map(|id| (NodeId(id), member.clone()))
-            .collect();
-        view
-    }
 
     fn volatile(bytes_max: Option<u64>) -> Limits {
         Limits {

@@ -5,7 +5,7 @@
 //! 1. While a node has never had peers, its users and its password apply at every start, as in
 //!    Redis. So do those of the nodes that form a cluster together, once.
 //! 2. Otherwise only edits apply, and what the cluster has never had. An edit does not replace what
-//!    a command has changed since options last set that user, because it may be the older one.
+//!    a command has changed since the option was last in force, because it may be the older one.
 //! 3. A password that is left out stays until it is replaced. An empty one is no edit, because a
 //!    variable that is not set gives one.
 //! 4. A user that was deleted in this node's files is deleted, and `rename-command` applies to all
@@ -16,6 +16,7 @@ use std::path::Path;
 
 use mds_access::{DEFAULT, Secret, User};
 use mds_cluster::ClusterView;
+use mds_cluster::state::levels;
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
 use mds_types::NodeId;
@@ -38,20 +39,27 @@ fn user_option(name: &str) -> String {
     format!("{USER_PREFIX}{name}")
 }
 
-/// The name under which the history has the [`state_of`] a user after options have set it.
-fn state_name(name: &str) -> String {
-    format!("state of user {name}")
+/// The name under which the history has the [`state_of`] an option when it was last in force.
+fn state_name(option: &str) -> String {
+    format!("state of {option}")
 }
 
-fn state_of(name: &str, view: &ClusterView) -> u64 {
-    let line = view.access.users.get(name);
-    line.map_or(LEFT_OUT, |line| xxh3_64(line.as_bytes()))
+/// A hash of what the option sets in the cluster: a user, or the passwords of `default`.
+fn state_of(option: &str, view: &ClusterView) -> u64 {
+    let state = match option.strip_prefix(USER_PREFIX) {
+        Some(name) => view.access.users.get(name).cloned(),
+        None => users_of(view).find(DEFAULT.as_bytes()).and_then(|user| {
+            let secrets = user.passwords.iter().map(Secret::to_string);
+            secrets.reduce(|all, secret| all + &secret)
+        }),
+    };
+    state.map_or(LEFT_OUT, |text| xxh3_64(text.as_bytes()))
 }
 
-/// Whether a command has changed a user since options last set it.
-fn is_changed_by_command(name: &str, view: &ClusterView) -> bool {
-    let set = option_history::latest(&view.declarations, &state_name(name));
-    set.is_some_and(|state| state != state_of(name, view))
+/// Whether a command has changed what the option sets. Only level 16 has a record of that.
+fn is_changed_by_command(option: &str, view: &ClusterView) -> bool {
+    let recorded = option_history::latest(&view.declarations, &state_name(option));
+    view.level >= levels::SAFE_DEFAULTS && recorded.unwrap_or(LEFT_OUT) != state_of(option, view)
 }
 
 /// What this node is the first to ask of the cluster.
@@ -138,16 +146,11 @@ impl ClusterSetup {
             let is_deleted = user.is_some() && !self.users.contains_key(name);
             let is_doubtful = match change {
                 Change::Known => false,
-                Change::Edit => !is_deleted && is_changed_by_command(name, &view),
+                Change::Edit => !is_deleted && is_changed_by_command(option, &view),
                 Change::First => view.access.users.contains_key(name),
                 Change::Unsettled => true,
             };
-            let is_unsettled = is_doubtful
-                && match user {
-                    Some(name) => !self.is_in_force(name, &view),
-                    None => self.has_wrong_password(handle).await,
-                };
-            if is_unsettled {
+            if is_doubtful && !self.is_in_force(option, handle).await {
                 options.push(option.clone());
             }
         }
@@ -168,8 +171,32 @@ impl ClusterSetup {
             .collect()
     }
 
+    async fn is_in_force(&self, option: &str, handle: &NodeHandle) -> bool {
+        match option.strip_prefix(USER_PREFIX) {
+            Some(name) => self.is_user_in_force(name, &handle.view()),
+            None => !self.has_wrong_password(handle).await,
+        }
+    }
+
+    /// Has the cluster remember the state of each option that is in force.
+    async fn remark_states(&self, history: &mut History, handle: &NodeHandle) {
+        let options = history.changes().map(|(option, _)| option.clone());
+        let of_users =
+            options.filter(|option| option == PASSWORD || option.starts_with(USER_PREFIX));
+        for option in Vec::from_iter(of_users) {
+            let view = handle.view();
+            let name = state_name(&option);
+            let state = state_of(&option, &view);
+            if option_history::latest(&view.declarations, &name) != Some(state)
+                && self.is_in_force(&option, handle).await
+            {
+                history.remark(&name, state);
+            }
+        }
+    }
+
     /// Whether the cluster has this user as the options declare it, or lacks it as they do.
-    fn is_in_force(&self, name: &str, view: &ClusterView) -> bool {
+    fn is_user_in_force(&self, name: &str, view: &ClusterView) -> bool {
         let users = users_of(view);
         let Some(rules) = self.users.get(name) else {
             return name == DEFAULT || !view.access.users.contains_key(name);
@@ -188,6 +215,10 @@ impl ClusterSetup {
         let mut declared = User::new(name);
         let is_valid = declared.apply(&words, &hash).is_ok();
         declared.deny(&self.denied_commands);
+        let mut present = User::clone(present);
+        for user in [&mut declared, &mut present] {
+            user.passwords.sort_by_key(Secret::to_string);
+        }
         is_valid && declared.describe() == present.describe()
     }
 
@@ -265,18 +296,7 @@ impl ClusterSetup {
             change(handle, &what, Errand::DeleteUsers { names }).await?;
             tracing::info!(target: "mds_audit", name, "user deleted: no file declares it any more");
         }
-        let after = handle.view();
-        // A denial alone leaves the changes of a command in place.
-        let replaced = changes
-            .iter()
-            .filter(|(name, rules)| !rules.is_empty() || !is_changed_by_command(name, &view));
-        let replaced = BTreeSet::from_iter(replaced.map(|(name, _)| name).chain(&edits.users));
-        for name in replaced {
-            let state = state_of(name, &after);
-            if option_history::latest(&after.declarations, &state_name(name)) != Some(state) {
-                history.remark(&state_name(name), state);
-            }
-        }
+        self.remark_states(history, handle).await;
         let mut warnings = Vec::new();
         let is_missing =
             |name| !view.access.users.contains_key(name) && !changes.contains_key(name);
@@ -294,24 +314,12 @@ impl ClusterSetup {
 mod tests {
     use std::sync::Arc;
 
-    use mds_cluster::{MemberStage, MemberView};
-    use mds_types::{IncarnationId, MemberInfo, NodeId};
-
+    use super::super::tests::cluster;
     use super::*;
 
     /// The rules that a cluster of so many members gets for `default`.
     fn rules(setup: &ClusterSetup, members: u64, has_password: bool) -> Option<String> {
-        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
-        let member = MemberView {
-            incarnation: IncarnationId(1),
-            boot: 1,
-            boot_nonce: 1,
-            info: MemberInfo::default(),
-            stage: MemberStage::Active,
-        };
-        view.members = (0..members)
-            .map(|id| (NodeId(id), member.clone()))
-            .collect();
+        let mut view = cluster(members);
         if has_password {
             let users = &mut Arc::make_mut(&mut view.access).users;
             users.insert(DEFAULT.to_owned(), "on ~* +@all".to_owned());
@@ -345,7 +353,7 @@ mod tests {
         assert_eq!(all, "reset nopass resetpass >new");
         assert_eq!(rules(&both, 3, true).unwrap(), "", "only the denial");
 
-        let view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        let view = cluster(3);
         let line_deleted = Edits {
             users: [DEFAULT.to_owned()].into(),
             has_new_password: true,
