@@ -53,7 +53,7 @@ pub struct Ancestry {
     /// If its follower has taken over from `chain`: no delta there may have a later note.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) taken_over_ms: Option<u64>,
-    /// The same for the earlier chains that the follower of `chain` was still checking.
+    /// The last notes allowed in earlier chains that the follower of `chain` was still checking.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) inherited: BTreeMap<String, u64>,
 }

@@ -1,9 +1,9 @@
 //! The passwords that the operator generates for a cluster whose `users` leave out `default`, and
 //! the [join token](keep_token).
 //!
-//! The passwords are in three Secrets, which have no owner and so stay with the volumes. The rest of the
-//! operator sees a resource that names these Secrets, as a person could have written it. No pod
-//! refers to them, so they restart nothing.
+//! The passwords are in three Secrets, which have no owner and so stay with the volumes. The rest
+//! of the operator sees a resource that names these Secrets, as a person could have written it. No
+//! pod refers to them, so they restart nothing.
 //!
 //! **Invariants**
 //!

@@ -125,7 +125,8 @@ impl Known {
         self.see(present);
     }
 
-    /// As [`Known::see_while_watching`]. A replica may write the files even if its process is hidden.
+    /// As [`Known::see_while_watching`]. A replica may write the files even if its process is
+    /// hidden.
     pub(super) fn see_with_replica(&mut self, present: &Present, has_had_replica: bool) {
         let has_other_rdb = present.rdb.is_some() && !self.owns(present);
         self.may_have_replica |= has_had_replica && (present.server.is_some() || has_other_rdb);
@@ -178,7 +179,7 @@ impl Known {
             || self.may_have_replica && present.author != Author::Master
     }
 
-    /// The same for the AOF, which does not show whether a replica has written it.
+    /// Whether the AOF has no data that the node lacks. It does not show who has written it.
     pub(super) fn knows_aof(&self, present: &Present) -> bool {
         present.aof.is_none()
             || present.aof == self.harmless_aof

@@ -357,7 +357,7 @@ impl FirstLoad {
         );
     }
 
-    /// Notes the node's first data, and the end of each import and of its Redis, until the node stops.
+    /// Notes the node's first data, and the end of each import and of its Redis, until it stops.
     pub(super) async fn follow(&self, mut handle: NodeHandle) {
         let mut last_note: Option<String> = None;
         loop {

@@ -227,9 +227,9 @@ fn a_node_of_an_earlier_release_starts_beside_old_files_and_leaves_them_alone() 
 fn a_failed_save_is_a_finding_and_fails_the_stop() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
-    let obstacle = redis_dir(root, 92, &[("dump.rdb", RDB)]).join("dump.rdb.mydatastore-tmp");
-    let (node, mut call) = serving(root, 92, &[]);
-    let http = format!("127.0.0.1:{}", PORT + 92 + 8101 - 6379);
+    let obstacle = redis_dir(root, 68, &[("dump.rdb", RDB)]).join("dump.rdb.mydatastore-tmp");
+    let (node, mut call) = serving(root, 68, &[]);
+    let http = format!("127.0.0.1:{}", PORT + 68 + 8101 - 6379);
     let await_status = |text: &str| {
         let deadline = Instant::now() + STATUS_PATIENCE;
         while !mydatastore(&["status", "--node", &http]).1.contains(text) {
@@ -245,7 +245,7 @@ fn a_failed_save_is_a_finding_and_fails_the_stop() {
 
     fs::create_dir(&obstacle).unwrap();
     drop(call);
-    drop(Client::connect(PORT + 92).unwrap().call(&["SHUTDOWN"]));
+    drop(Client::connect(PORT + 68).unwrap().call(&["SHUTDOWN"]));
     let (code, log) = node.ends();
     assert!(code == Some(3) && log.contains("cannot write"), "{log}");
 }

@@ -158,9 +158,9 @@ impl<'a> Checked<'a> {
         }
         refuse(format!(
             "key {} of database {} needs {needed}, and a replica without that loses its data in a \
-             copy. This one does not answer at its port, as with protected mode, TLS or a firewall. \
-             Let the node reach that port. Or, if it has what is needed, send it REPLICAOF NO ONE, \
-             and then REPLICAOF again",
+             copy. This one does not answer at its port, as with protected mode, TLS or a \
+             firewall. Let the node reach that port. Or, if it has what is needed, send it \
+             REPLICAOF NO ONE, and then REPLICAOF again",
             shown(&self.key),
             self.database
         ))

@@ -139,8 +139,8 @@ fn summary(pruned: &Pruned, verb: &str) -> String {
     )];
     for (id, until_ms) in pruned.spared.iter().rev().take(SPARED_LINES_MAX) {
         lines.push(format!(
-            "backup {id} stays because of a flush or mass deletion, until eight later ones are half \
-             as large, or one after {}. `mydatastore backup prune --backup {id}` deletes it",
+            "backup {id} stays because of a flush or mass deletion, until eight later ones are \
+             half as large, or one after {}. `mydatastore backup prune --backup {id}` deletes it",
             local(*until_ms)
         ));
     }
