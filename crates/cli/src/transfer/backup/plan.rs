@@ -41,6 +41,8 @@ pub(super) struct Plan {
     pub(super) volatile_databases: Vec<u8>,
     /// The restored databases whose size limit is stricter in the target than in the backup.
     pub(super) evicting_more: Vec<u8>,
+    /// The databases whose size limits an undo removes.
+    pub(super) unlimited: Vec<u8>,
     pub(super) libraries: usize,
     /// The continuous backup that keeps the deleted keys.
     pub(super) way_back: Option<String>,
@@ -163,6 +165,13 @@ impl Plan {
                 format!("set for database {}", databases.join(", ")),
             );
         }
+        if !self.unlimited.is_empty() {
+            let databases = Vec::from_iter(self.unlimited.iter().map(u8::to_string));
+            add(
+                "size limits",
+                format!("removed for database {}", databases.join(", ")),
+            );
+        }
         for database in &self.evicting_more {
             let warning = format!(
                 "database {database} has a stricter size limit here than in the backup: it will \
@@ -216,6 +225,7 @@ mod tests {
             database_limits: BTreeMap::new(),
             volatile_databases: Vec::new(),
             evicting_more: Vec::new(),
+            unlimited: vec![2, 3],
             libraries: 0,
             way_back: None,
             way_back_error: None,
@@ -225,6 +235,7 @@ mod tests {
   database 0   delete 1001 keys, load 500 keys
   database 3   keep 7 keys; the backup has none
   Cluster port delete its keys, load 1 key
+  size limits  removed for database 2, 3
   way back     none: the deleted keys are lost.";
         assert!(text.contains(expected), "{text}");
         let failing = Plan {

@@ -388,8 +388,10 @@ impl Command<'_> {
             is_whole && keyspace.is_some() || prepared.loads.contains_key(keyspace)
         });
         let present = self.node.key_counts(shown, &options.prefix)?;
+        let unlimited = self.limits_to_undo(manifest, options);
         let evicting_more = prepared.loads.iter().filter_map(|(into, (from, _))| {
-            into.filter(|into| manifest.evicts_less(*from, &self.target, *into))
+            into.filter(|into| !unlimited.contains(into))
+                .filter(|into| manifest.evicts_less(*from, &self.target, *into))
         });
         let mut entries = opened.catalog.entries.iter();
         let base = entries.find(|entry| entry.description.id == manifest.id);
@@ -417,6 +419,7 @@ impl Command<'_> {
             database_limits: Default::default(),
             volatile_databases: Vec::new(),
             evicting_more: evicting_more.collect(),
+            unlimited,
             libraries: prepared.library_count(),
             way_back: way_back.as_ref().map(|status| status.location.clone()),
             way_back_error: way_back.and_then(|status| status.error),
