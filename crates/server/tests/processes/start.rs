@@ -546,6 +546,14 @@ fn an_upgrade_refuses_options_that_are_not_in_force() {
         &["--requirepass", PASSWORD, "--conflicting-options", "apply"],
     );
 
+    // Both options set `default`, and neither takes the other's change for a command.
+    drop(second);
+    let line = format!("user default on >overlap \">{PASSWORD}\" ~* &* +@all");
+    fs::write(root.join("line.conf"), line).unwrap();
+    drop(started(SECOND, &["line.conf"]));
+    drop(started(SECOND, &["--requirepass", "between"]));
+    let second = started(SECOND, &["--requirepass", PASSWORD]);
+
     // A command on other rules of the user is no reason to refuse the next password.
     let rule = ["ACL", "SETUSER", "default", "-flushall"];
     assert_eq!(logged_in(SECOND).call(&rule).unwrap(), "+OK");

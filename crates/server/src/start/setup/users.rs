@@ -56,10 +56,17 @@ fn state_of(option: &str, view: &ClusterView) -> u64 {
     state.map_or(LEFT_OUT, |text| xxh3_64(text.as_bytes()))
 }
 
+fn recorded_state(option: &str, view: &ClusterView) -> Option<u64> {
+    option_history::latest(&view.declarations, &state_name(option))
+}
+
+fn is_as_recorded(option: &str, view: &ClusterView) -> bool {
+    recorded_state(option, view).unwrap_or(LEFT_OUT) == state_of(option, view)
+}
+
 /// Whether a command has changed what the option sets. Only level 16 has a record of that.
 fn is_changed_by_command(option: &str, view: &ClusterView) -> bool {
-    let recorded = option_history::latest(&view.declarations, &state_name(option));
-    view.level >= levels::SAFE_DEFAULTS && recorded.unwrap_or(LEFT_OUT) != state_of(option, view)
+    view.level >= levels::SAFE_DEFAULTS && !is_as_recorded(option, view)
 }
 
 /// What this node is the first to ask of the cluster.
@@ -178,19 +185,39 @@ impl ClusterSetup {
         }
     }
 
-    /// Has the cluster remember the state of each option that is in force.
-    async fn remark_states(&self, history: &mut History, handle: &NodeHandle) {
-        let options = history.changes().map(|(option, _)| option.clone());
-        let of_users =
-            options.filter(|option| option == PASSWORD || option.starts_with(USER_PREFIX));
-        for option in Vec::from_iter(of_users) {
-            let view = handle.view();
-            let name = state_name(&option);
-            let state = state_of(&option, &view);
-            if option_history::latest(&view.declarations, &name) != Some(state)
-                && self.is_in_force(&option, handle).await
-            {
-                history.remark(&name, state);
+    /// Has the cluster remember each state that comes from options: because only this start has
+    /// changed it since `before`, or because an option that sets it is in force.
+    async fn remark_states(
+        &self,
+        history: &mut History,
+        before: &ClusterView,
+        handle: &NodeHandle,
+    ) {
+        let view = handle.view();
+        let of_default = [PASSWORD.to_owned(), user_option(DEFAULT)];
+        let users = before.access.users.keys().chain(view.access.users.keys());
+        let mut options = BTreeSet::from_iter(users.map(|name| user_option(name)));
+        options.extend(of_default.clone());
+        let own = BTreeSet::from_iter(history.changes().map(|(option, _)| option.clone()));
+        let own_users = own.iter().filter(|option| option.starts_with(USER_PREFIX));
+        options.extend(own_users.cloned());
+        for option in options {
+            if is_as_recorded(&option, &view) {
+                continue;
+            }
+            // After an upgrade, either option for `default` begins the record of both.
+            let is_first = of_default.contains(&option) && recorded_state(&option, &view).is_none();
+            let setting = if is_first {
+                &of_default[..]
+            } else {
+                std::slice::from_ref(&option)
+            };
+            let mut is_from_options = is_as_recorded(&option, before);
+            for other in setting.iter().filter(|other| own.contains(*other)) {
+                is_from_options = is_from_options || self.is_in_force(other, handle).await;
+            }
+            if is_from_options {
+                history.remark(&state_name(&option), state_of(&option, &view));
             }
         }
     }
@@ -296,7 +323,7 @@ impl ClusterSetup {
             change(handle, &what, Errand::DeleteUsers { names }).await?;
             tracing::info!(target: "mds_audit", name, "user deleted: no file declares it any more");
         }
-        self.remark_states(history, handle).await;
+        self.remark_states(history, &view, handle).await;
         let mut warnings = Vec::new();
         let is_missing =
             |name| !view.access.users.contains_key(name) && !changes.contains_key(name);
