@@ -16,7 +16,7 @@
 //! | `reset` | as if it were new |
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use mds_commands::{Categories, Need, integer};
 
@@ -25,22 +25,50 @@ use crate::catalog::{self, CommandId};
 use crate::password::{Secret, sha256_hex};
 use crate::user::{Commands, KeyPattern, Permission, User};
 
-/// A word that is not understood, or means nothing at its place.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum RuleError {
-    /// In Redis' words.
-    #[error("Error in ACL SETUSER modifier '{word}': {why}")]
-    Word {
-        /// What was said.
-        word: String,
-        /// What is wrong with it.
-        why: &'static str,
-    },
-    /// A selector without an end.
-    #[error("Unmatched parenthesis in acl selector starting at '{0}'.")]
-    Parenthesis(String),
+/// A word that is not understood, or means nothing at its place. It may be a mistyped password, so
+/// only [`RuleError::for_sender`] quotes it.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[error("ACL rule {position}: {why}")]
+pub struct RuleError {
+    /// Its place among the words, from 1. For a selector, that of its first word.
+    pub position: usize,
+    why: &'static str,
+    word: String,
 }
 
+impl RuleError {
+    fn new(index: usize, word: &str, why: &'static str) -> RuleError {
+        // A password is never repeated, not even to the client that has sent it.
+        let inner = word.strip_prefix('(').unwrap_or_default();
+        let mut words = std::iter::once(word).chain(inner.split_ascii_whitespace());
+        let word = match words.find(|word| word.starts_with(['>', '<'])) {
+            Some(password) => format!("{}...", &password[..1]),
+            None => word.to_owned(),
+        };
+        RuleError {
+            position: index + 1,
+            why,
+            word,
+        }
+    }
+
+    /// Redis' reply to the client that has sent the word. It must reach no log.
+    pub fn for_sender(&self) -> String {
+        let RuleError { word, why, .. } = self;
+        match *why {
+            UNMATCHED => format!("{why} starting at '{word}'."),
+            _ => format!("Error in ACL SETUSER modifier '{word}': {why}"),
+        }
+    }
+}
+
+impl fmt::Debug for RuleError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, out)
+    }
+}
+
+const UNMATCHED: &str = "Unmatched parenthesis in acl selector";
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 const NESTED: &str = "Allowing first-arg of a subcommand is not supported";
@@ -63,22 +91,24 @@ impl User {
     /// # Errors
     /// If one is not understood. What stood before it has been done: use a copy.
     pub fn apply(&mut self, words: &[&str], hash: &Hash<'_>) -> Result<(), RuleError> {
-        let mut words = words.iter();
-        while let Some(&word) = words.next() {
+        let mut words = words.iter().enumerate();
+        while let Some((index, &word)) = words.next() {
             if !word.starts_with('(') {
-                self.apply_one(word, hash).map_err(|why| error(word, why))?;
+                let applied = self.apply_one(word, hash);
+                applied.map_err(|why| RuleError::new(index, word, why))?;
                 continue;
             }
             // A selector may come in several arguments.
             let mut selector = word.to_owned();
             while !selector.ends_with(')') {
-                let Some(more) = words.next() else {
-                    return Err(RuleError::Parenthesis(word.to_owned()));
+                let Some((_, more)) = words.next() else {
+                    return Err(RuleError::new(index, word, UNMATCHED));
                 };
                 selector.push(' ');
                 selector.push_str(more);
             }
-            self.selectors.push(permission(&selector)?);
+            let parsed = permission(&selector).map_err(|why| RuleError::new(index, &selector, why));
+            self.selectors.push(parsed?);
         }
         Ok(())
     }
@@ -173,20 +203,6 @@ impl User {
     }
 }
 
-fn error(word: &str, why: &'static str) -> RuleError {
-    // A password is never repeated, not even to the client that has sent it.
-    let inner = word
-        .strip_prefix('(')
-        .unwrap_or_default()
-        .split_ascii_whitespace();
-    let mut words = std::iter::once(word).chain(inner);
-    let word = match words.find(|word| word.starts_with(['>', '<'])) {
-        Some(password) => format!("{}...", &password[..1]),
-        None => word.to_owned(),
-    };
-    RuleError::Word { word, why }
-}
-
 fn secret(known: &str, hash: &Hash<'_>) -> Result<Secret, &'static str> {
     if known.starts_with('$') {
         return Secret::parse(known).ok_or(
@@ -201,14 +217,14 @@ fn secret(known: &str, hash: &Hash<'_>) -> Result<Secret, &'static str> {
     }
 }
 
-fn permission(selector: &str) -> Result<Permission, RuleError> {
+fn permission(selector: &str) -> Result<Permission, &'static str> {
     let mut permission = Permission::none();
     let words = selector[1..selector.len() - 1].split_ascii_whitespace();
     for word in words {
         if word.ends_with(')') {
-            return Err(error(selector, SYNTAX));
+            return Err(SYNTAX);
         }
-        permission.apply(word).map_err(|why| error(selector, why))?;
+        permission.apply(word)?;
     }
     Ok(permission)
 }
@@ -398,7 +414,7 @@ mod tests {
     fn with(rules: &[&str]) -> Result<User, String> {
         let mut user = User::new("alice");
         let applied = user.apply(rules, &hash);
-        applied.map(|()| user).map_err(|error| error.to_string())
+        applied.map(|()| user).map_err(|error| error.for_sender())
     }
 
     fn line(rules: &str) -> String {

@@ -107,9 +107,10 @@ fn change(args: &SetArgs) -> Result<(), Failure> {
              --new-password-file"
         )));
     }
-    if let Some(option) = rules.iter().find(|rule| rule.starts_with("--")) {
+    if let Some(index) = rules.iter().position(|rule| rule.starts_with("--")) {
         return Err(Failure::usage(format!(
-            "{option} is not a rule: put options before the user name"
+            "ACL rule {} begins with `--`: put options before the user name",
+            index + 1
         )));
     }
     let asks = args.new_password || options.iter().any(|option| option == "--new-password");
@@ -130,22 +131,36 @@ fn change(args: &SetArgs) -> Result<(), Failure> {
         None if asks => Some(ask_twice(&args.name)?),
         None => None,
     };
-    if let Some(password) = password {
-        // Behind the rules that would remove it again.
-        let resets = |rule: &String| matches!(&*rule.to_lowercase(), "reset" | "resetpass");
-        let at = rules.iter().rposition(resets).map_or(0, |last| last + 1);
-        rules.splice(at..at, ["resetpass".to_owned(), format!(">{password}")]);
-    }
-    let is_new = is_new(&client, &args.name)?;
-    if is_new && !rules.iter().any(|rule| rule.eq_ignore_ascii_case("off")) {
-        rules.insert(0, "on".to_owned());
-    }
+    let added = added_rules(&rules, password, is_new(&client, &args.name)?);
+    // An error names a rule by its position, so those of the user come first.
+    rules.extend(added);
     let reply = client.call(&Call::new(Method::PUT, path(&args.name)).json(&rules))?;
     let user: UserBody = reply.success()?.json()?;
     let is_json = args.node.json || options.iter().any(|option| option == "--json");
     let [name, may_log_in, password, rules] = row(&user);
     let text = format!("{name}: enabled: {may_log_in}; password: {password}; permissions: {rules}");
     output::json_or_line(is_json, &user, text)
+}
+
+/// The rules that follow those of the user, to set a password and to enable a new user.
+fn added_rules(rules: &[String], password: Option<String>, is_new: bool) -> Vec<String> {
+    let mut added = Vec::new();
+    let disables = |rule: &String| matches!(&*rule.to_lowercase(), "off" | "reset");
+    if is_new && !rules.iter().any(disables) {
+        added.push("on".to_owned());
+    }
+    if let Some(password) = password {
+        added.extend(["resetpass".to_owned(), format!(">{password}")]);
+        // The hashes that the same command gives stay valid.
+        let resets = |rule: &String| matches!(&*rule.to_lowercase(), "reset" | "resetpass");
+        let in_force = rules.rsplit(resets).next().unwrap_or_default().iter();
+        added.extend(
+            in_force
+                .filter(|rule| rule.starts_with(['#', '!']))
+                .cloned(),
+        );
+    }
+    added
 }
 
 fn is_new(client: &Client, name: &str) -> Result<bool, Failure> {
@@ -166,4 +181,23 @@ fn ask_twice(name: &str) -> Result<String, Failure> {
         ));
     }
     Ok(password)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_added_rules_undo_none_of_the_user() {
+        for (rules, is_new, added) in [
+            ("~*", true, "on resetpass >new"),
+            ("~*", false, "resetpass >new"),
+            ("OFF", true, "resetpass >new"),
+            ("#1 reset #2 ~*", true, "resetpass >new #2"),
+        ] {
+            let rules = Vec::from_iter(rules.split(' ').map(str::to_owned));
+            let password = Some("new".to_owned());
+            assert_eq!(added_rules(&rules, password, is_new).join(" "), added);
+        }
+    }
 }

@@ -187,7 +187,10 @@ async fn who(app: &App, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Arc<
     match app.database.run_errand(login).await {
         Ok(ErrandDone::LoggedIn(user)) => Ok(user),
         Ok(_) | Err(ErrandError::WrongPassword) => Err(unauthorized("wrong user name or password")),
-        Err(ErrandError::Refused(why)) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why)),
+        Err(error) => Err(Refusal::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            error.to_string(),
+        )),
     }
 }
 

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use mds_access::User;
-use mds_node::front::{Errand, ErrandDone, ErrandError};
+use mds_node::front::{Errand, ErrandDone};
 use mds_runtime::users_of;
 use serde::{Deserialize, Serialize};
 
@@ -89,8 +89,7 @@ async fn changed(app: &App, name: &str, errand: Errand) -> Handled {
     match app.database.run_errand(errand).await {
         Ok(ErrandDone::Deleted(0)) => Err(no_such_user(name)),
         Ok(_) => Ok(shown(app, name).unwrap_or_else(deleted)),
-        Err(ErrandError::Refused(why)) => Err(reply::bad_request(why)),
-        Err(error @ ErrandError::WrongPassword) => Err(reply::bad_request(error.to_string())),
+        Err(error) => Err(reply::bad_request(error.to_string())),
     }
 }
 

@@ -167,6 +167,9 @@ pub enum ErrandError {
     /// There is no such user with this password, or it may not log in.
     #[error("invalid username-password pair or user is disabled.")]
     WrongPassword,
+    /// A rule for a user is not understood.
+    #[error(transparent)]
+    BadRule(mds_access::RuleError),
     /// In words.
     #[error("{0}")]
     Refused(String),

@@ -312,7 +312,7 @@ impl Authenticator {
             applied.map(|()| user)
         });
         let user = changed.await?;
-        let mut user = user.map_err(|error| refused(&error.to_string()))?;
+        let mut user = user.map_err(ErrandError::BadRule)?;
         user.deny(&self.denied_commands);
         Ok(user.describe())
     }

@@ -110,6 +110,9 @@ impl RespFront {
                 self.shared.refusals.note(now, refusal);
                 Reply::Error(format!("WRONGPASS {}", ErrandError::WrongPassword).into())
             }
+            Err(ErrandError::BadRule(error)) => {
+                Reply::Error(format!("ERR {}", error.for_sender()).into())
+            }
             Err(ErrandError::Refused(why)) => Reply::Error(format!("ERR {why}").into()),
         };
         let answer = Answer::Reply(said);

@@ -81,7 +81,7 @@ impl FakeCore {
                 let words: Vec<String> = words.iter().map(text).collect();
                 let words: Vec<&str> = words.iter().map(String::as_str).collect();
                 user.apply(&words, &|hex| Secret::quick(hex, [1; 16]))
-                    .map_err(|error| ErrandError::Refused(error.to_string()))?;
+                    .map_err(ErrandError::BadRule)?;
                 agreed.insert(name, user.describe());
                 ErrandDone::Changed
             }

@@ -509,18 +509,20 @@ impl<'a> Translator<'a> {
         self.result.setup.has_file = directives.iter().any(is_file);
         for directive in directives {
             match (directive.name.as_str(), &directive.values[..]) {
-                ("user", [name, rules @ ..]) => {
-                    let rules = match has_all_channels {
+                ("user", [name, written @ ..]) => {
+                    let completed = |rules: &[String]| match has_all_channels {
                         Some(true) => with_all_channels(rules),
                         _ => rules.to_vec(),
                     };
+                    let rules = completed(written);
                     let words: Vec<&str> = rules.iter().map(String::as_str).collect();
                     let mut user = User::new(name);
                     let checked = user.apply(&words, &|hex| Secret::quick(hex, [0; 16]));
-                    checked.map_err(|error| {
-                        let secrets = words.iter().filter(|word| word.starts_with(['>', '<']));
-                        let hide = |said: String, word: &&str| said.replace(word, "(a password)");
-                        directive.error(secrets.fold(error.to_string(), hide))
+                    checked.map_err(|mut error| {
+                        let precedes =
+                            |at: &usize| completed(&written[..*at]).len() < error.position;
+                        error.position = (0..written.len()).take_while(precedes).count();
+                        directive.error(error)
                     })?;
                     if name == DEFAULT && !user.is_without_password {
                         self.result.ignores_password = true;

@@ -110,6 +110,26 @@ fn users_and_renamed_commands_become_acl_rules() {
 }
 
 #[test]
+fn a_wrong_rule_is_named_by_its_position_because_it_may_be_a_password() {
+    for default in ["resetchannels", "allchannels"] {
+        for rule in [
+            "XYZZY",
+            "+XYZZY",
+            "#XYZZY",
+            "<XYZZY",
+            "(XYZZY",
+            "(~a XYZZY)",
+        ] {
+            let text = format!("acl-pubsub-default {default}\nuser app reset on {rule} ~*");
+            let error = translated(&text).err().unwrap();
+            assert!(error.starts_with("redis.conf"), "{error}");
+            assert!(error.contains("2: user: ACL rule 3: "), "{error}");
+            assert!(!error.contains("XYZZY"), "{error}");
+        }
+    }
+}
+
+#[test]
 fn what_cannot_be_honoured_safely_is_refused() {
     for (text, cause) in [
         ("replicaof primary 6379", "--join"),
