@@ -23,7 +23,7 @@ use crc::{CRC_64_REDIS, Crc, Table};
 
 pub use self::input::{HELD_BYTES_MAX, Input};
 pub use self::read::read_value;
-pub use self::stream::{NODE_ENTRIES, put_node, put_state};
+pub use self::stream::{NODE_ENTRIES, put_node, put_state, put_state_without_counters};
 pub use self::value::{
     Consumer, Group, Id, Kind, PIECE_BYTES_MAX, Pending, Piece, Producers, StreamState, Text,
 };

@@ -270,10 +270,27 @@ pub fn put_state(out: &mut Vec<u8>, state: &StreamState, length: u64, first: Id,
     put_length(out, producers.duplicates);
 }
 
+/// As [`put_state`], in the form of Redis 6, which has no counters.
+pub fn put_state_without_counters(out: &mut Vec<u8>, state: &StreamState, length: u64) {
+    put_length(out, length);
+    put_id(out, state.last_id);
+    put_length(out, state.groups.len() as u64);
+    for group in &state.groups {
+        put_string(out, &group.name.0);
+        put_id(out, group.last_id);
+        put_deliveries(out, group, false);
+    }
+}
+
 fn put_group(out: &mut Vec<u8>, group: &Group, is_new: bool) {
     put_string(out, &group.name.0);
     put_id(out, group.last_id);
     put_length(out, group.entries_read.unwrap_or(u64::MAX));
+    put_deliveries(out, group, is_new);
+}
+
+/// The pending entries and the consumers of a group.
+fn put_deliveries(out: &mut Vec<u8>, group: &Group, is_new: bool) {
     let mut by_owner: BTreeMap<Option<&Text>, Vec<Id>> = BTreeMap::new();
     for pending in &group.pending {
         let owner = pending.consumer.as_ref();

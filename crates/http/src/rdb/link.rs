@@ -85,7 +85,7 @@ struct State {
     /// Whether the replica has been told that a copy follows.
     has_replied: bool,
     /// It has dropped a transaction, on this link or on those just before it.
-    may_lack_modules: bool,
+    has_dropped: bool,
 }
 
 /// Serves a replica until it goes, or until it needs another copy.
@@ -98,12 +98,12 @@ pub(super) async fn serve(
     let options = call.request.options;
     let mut described = call.request.link.clone().unwrap_or_default();
     let replica = format!("{}:{}", described.host, described.port);
-    let may_lack_modules = app.replica_link.is_doubted(&replica);
+    let has_dropped = app.replica_link.is_doubted(&replica);
     let view = app.database.view();
     let has_data = match admit(&app, &view, history.get().await, &call.request, &replica).await {
         Ok(has_data) => has_data,
         Err(error) => {
-            if may_lack_modules {
+            if has_dropped {
                 app.replica_link.doubt(replica);
             }
             return send_error(&call.pieces, options, &error).await;
@@ -127,7 +127,7 @@ pub(super) async fn serve(
             wanted: 0,
             answered: 0,
             has_replied: false,
-            may_lack_modules,
+            has_dropped,
         }),
         described,
         has_data,
@@ -148,9 +148,9 @@ pub(super) async fn serve(
              module for documents"
                 .to_owned(),
         ),
-        Error::Refused(why) if may_lack_modules => Some(format!(
-            "{why}. It has dropped a transaction, so it counts as having no modules until it has \
-             been disconnected for 10 s"
+        Error::Refused(why) if has_dropped => Some(format!(
+            "{why}. It has dropped a transaction, so it counts as having no modules, and as \
+             Redis 6 unless its version is known, until it has been disconnected for 10 s"
         )),
         error => Some(error.to_string()),
     };
@@ -158,7 +158,7 @@ pub(super) async fn serve(
         Some(why) => tracing::warn!(replica, why, "the link of a Redis replica has ended"),
         None => tracing::info!(replica, "a Redis replica has closed its link"),
     }
-    if link.state().may_lack_modules {
+    if link.state().has_dropped {
         link.app.replica_link.doubt(replica.clone());
     }
     if options.is_server() && link.state().has_replied && !is_online {
@@ -244,7 +244,7 @@ impl Link {
                 LinkEvent::Acknowledged(offset) => {
                     let now_ms = self.now_ms();
                     let confirmed = self.state().progress.on_acknowledged(offset, now_ms);
-                    confirmed.inspect_err(|_| self.state().may_lack_modules = true)?;
+                    confirmed.inspect_err(|_| self.state().has_dropped = true)?;
                     self.publish();
                 }
                 LinkEvent::OffsetWanted(number) => self.state().wanted = number,
@@ -276,14 +276,16 @@ impl Link {
     /// Returns once the replica has loaded the copy.
     async fn send_copy(&self, snapshots: &Arc<NodeSnapshots>, options: RdbOptions) -> Result<Feed> {
         let mut abilities = Abilities::of(options.valkey_version, options.is_redis_8);
-        abilities.has_modules &= !self.state().may_lack_modules;
         abilities.has_multi_key_delete = options.is_server();
         if options.is_server() {
             let ReplicaLink { host, port, .. } = &self.described;
             match probe::lacks(host, *port as u16).await {
                 Some(lacks) => abilities.remove(lacks)?,
-                None => abilities.forbids_trial = self.has_data,
+                None => abilities.on_silence(self.has_data),
             }
+        }
+        if self.state().has_dropped {
+            abilities.on_dropped_transaction();
         }
         let snapshots = snapshots.clone();
         let link = self.described.clone();

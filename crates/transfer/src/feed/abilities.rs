@@ -3,10 +3,12 @@
 //! A replica drops a whole transaction that has a command which it does not know, and keeps
 //! reporting that its link is up. So what Redis 7.0 lacks is sent only on evidence: what the
 //! replica has said in its handshake, or that it has loaded a copy with such data. Its own port
-//! may show that it [lacks](Lacks) more.
+//! may show that it [lacks](Lacks) more. If that is silent, it may be Redis 6, and what needs
+//! Redis 7 goes into the [`Supplement`] of its copy.
 
 use bytes::Bytes;
 
+use super::supplement::Supplement;
 use crate::error::{refuse, shown};
 use crate::rdb::Dialect;
 use crate::{Key, Kind, Piece, Result, Sink};
@@ -31,7 +33,7 @@ pub struct Lacks {
 pub struct Abilities {
     dialect: Dialect,
     /// Streams with their counters, and function libraries.
-    has_redis_7: bool,
+    redis_7: Ability,
     field_expiry: Ability,
     /// Idempotent producers and released entries.
     new_streams: Ability,
@@ -42,7 +44,7 @@ pub struct Abilities {
     pub has_multi_key_delete: bool,
     /// Its port has not confirmed the handshake, and it has data, which a copy that it cannot load
     /// would destroy. A transaction destroys nothing.
-    pub forbids_trial: bool,
+    forbids_trial: bool,
     /// Its Lua has the name `server`.
     is_valkey: bool,
 }
@@ -51,7 +53,7 @@ pub struct Abilities {
 enum Ability {
     Present,
     Absent,
-    /// A copy may need it. If the replica lacks it, it refuses to load that copy.
+    /// The replica shows it by loading a copy, or by running a transaction, that needs it.
     Possible,
 }
 
@@ -66,7 +68,7 @@ impl Abilities {
         };
         Abilities {
             dialect,
-            has_redis_7: true,
+            redis_7: Ability::Present,
             field_expiry,
             new_streams,
             has_modules: is_redis_8 && valkey_version.is_none(),
@@ -87,7 +89,9 @@ impl Abilities {
         if lacks.databases {
             return refuse("the replica needs `databases 16`");
         }
-        self.has_redis_7 &= !lacks.redis_7;
+        if lacks.redis_7 {
+            self.redis_7 = Ability::Absent;
+        }
         self.has_modules &= !lacks.json;
         if lacks.redis_8_8 {
             self.new_streams = Ability::Absent;
@@ -95,8 +99,32 @@ impl Abilities {
         Ok(())
     }
 
+    /// Its port has given no answer. `has_data`: a copy replaces that of an earlier link.
+    pub fn on_silence(&mut self, has_data: bool) {
+        self.forbids_trial = has_data;
+        let is_known_as_newer = self.is_valkey || self.field_expiry == Ability::Present;
+        if !is_known_as_newer {
+            self.redis_7 = Ability::Possible;
+        }
+    }
+
+    /// It has dropped a transaction, so it lacks what it was only presumed to have.
+    pub fn on_dropped_transaction(&mut self) {
+        self.has_modules = false;
+        if self.may_be_redis_6() {
+            self.redis_7 = Ability::Absent;
+        }
+    }
+
+    pub(super) fn may_be_redis_6(self) -> bool {
+        self.redis_7 == Ability::Possible
+    }
+
     /// The dialect of its RDB file.
     pub fn dialect(self) -> Dialect {
+        if self.may_be_redis_6() {
+            return Dialect::Redis6;
+        }
         self.dialect
     }
 
@@ -127,7 +155,8 @@ impl Abilities {
 pub(super) struct Checked<'a> {
     sink: &'a mut dyn Sink,
     abilities: &'a mut Abilities,
-    is_copy: bool,
+    /// Only a copy has one.
+    supplement: Option<&'a mut Supplement>,
     database: u64,
     key: Bytes,
 }
@@ -137,23 +166,31 @@ impl<'a> Checked<'a> {
         Checked {
             sink,
             abilities,
-            is_copy: false,
+            supplement: None,
             database: 0,
             key: Bytes::new(),
         }
     }
 
     /// It adds the abilities that loading the copy will prove.
-    pub(super) fn for_copy(sink: &'a mut dyn Sink, abilities: &'a mut Abilities) -> Checked<'a> {
+    pub(super) fn for_copy(
+        sink: &'a mut dyn Sink,
+        abilities: &'a mut Abilities,
+        supplement: &'a mut Supplement,
+    ) -> Checked<'a> {
         Checked {
-            is_copy: true,
+            supplement: Some(supplement),
             ..Checked::new(sink, abilities)
         }
     }
 
+    fn is_copy(&self) -> bool {
+        self.supplement.is_some()
+    }
+
     /// The current key needs this of the replica, which its handshake does not prove.
     fn check_trial(&self, needed: &str) -> Result<()> {
-        if !self.is_copy || !self.abilities.forbids_trial {
+        if !self.is_copy() || !self.abilities.forbids_trial {
             return Ok(());
         }
         refuse(format!(
@@ -174,7 +211,7 @@ impl Sink for Checked<'_> {
         if key.kind == Kind::ExpiringHash {
             self.abilities.check_field_expiry(key.database, &key.name)?;
         }
-        if key.kind == Kind::Stream && !self.abilities.has_redis_7 {
+        if key.kind == Kind::Stream && self.abilities.redis_7 == Ability::Absent {
             return refuse(format!(
                 "key {} of database {} is a stream, which needs Redis 7 as the replica",
                 shown(&key.name),
@@ -197,11 +234,16 @@ impl Sink for Checked<'_> {
 
     fn piece(&mut self, piece: Piece) -> Result<()> {
         if matches!(&piece, Piece::State(state) if state.is_new()) {
-            if self.is_copy && self.abilities.new_streams == Ability::Possible {
+            if self.is_copy() && self.abilities.new_streams == Ability::Possible {
                 self.check_trial("Redis 8.8")?;
                 self.abilities.new_streams = Ability::Present;
             }
             self.abilities.check_new_streams(self.database, &self.key)?;
+        }
+        if let (Piece::State(state), Some(supplement)) = (&piece, &mut self.supplement)
+            && self.abilities.may_be_redis_6()
+        {
+            supplement.add_stream(self.database, &self.key, state)?;
         }
         self.sink.piece(piece)
     }
@@ -220,13 +262,19 @@ impl Sink for Checked<'_> {
     }
 
     fn library(&mut self, text: Bytes) -> Result<()> {
-        if !self.abilities.has_redis_7 {
+        if self.abilities.redis_7 == Ability::Absent {
             return refuse("a function library needs Redis 7 as the replica");
         }
         if !self.abilities.is_valkey
             && let Err(why) = mds_exec::check_loads_in_redis(&text)
         {
             return refuse(format!("{why}: change it, or use Valkey as the replica"));
+        }
+        if let Some(supplement) = &mut self.supplement
+            && self.abilities.may_be_redis_6()
+        {
+            supplement.add_library(text);
+            return Ok(());
         }
         self.sink.library(text)
     }

@@ -9,6 +9,7 @@
 //! | `abilities.rs` | what a replica is known to understand |
 //! | `history.rs` | whether a copy may replace the data of a replica |
 //! | `keys.rs` | the changed keys of a partition become commands |
+//! | `supplement.rs` | what a copy leaves to the first transaction, for the sake of Redis 6 |
 //! | `writer.rs` | those commands become a transaction |
 //! | `progress.rs` | offsets, acknowledgements and lag |
 //! | `model.rs` | a replica in memory, for tests and the simulator |
@@ -17,6 +18,7 @@
 //!
 //! 1. After the copy, and after each transaction, the replica equals one snapshot of all databases
 //!    and function libraries. It may also have keys and fields that had expired by then.
+//!    A copy for what may be Redis 6 lacks its supplement.
 //! 2. A step that fails changes nothing, and its output must not be sent.
 //! 3. A replica gets only what it is known to understand. Otherwise the step is refused, with the
 //!    name of the key.
@@ -28,6 +30,7 @@ mod history;
 mod keys;
 mod model;
 mod progress;
+mod supplement;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +48,7 @@ pub use self::history::{Divergence, Followed, History, Origin, names_link};
 use self::keys::{ChangedKeys, database_of_key};
 pub use self::model::Model;
 pub use self::progress::{Progress, SILENCE_MS_MAX};
+use self::supplement::Supplement;
 pub use self::writer::{PING, TransactionWriter, Written};
 use crate::changes::{ChangeReader, PartitionRead, Visitor};
 use crate::cut::{Cut, Cuts, Wanted};
@@ -75,6 +79,8 @@ pub struct Feed {
     libraries: Option<Bytes>,
     /// The search indexes that the replica has.
     indexes: Vec<Index>,
+    /// Empty after the first step.
+    supplement: Supplement,
     cache: PageCache,
 }
 
@@ -97,6 +103,7 @@ impl Feed {
             marks: Marks::new(),
             libraries: None,
             indexes: Vec::new(),
+            supplement: Supplement::default(),
             cache: PageCache::new(CACHE_BYTES),
         };
         let copied = feed.write_copy(snapshots, sink);
@@ -115,10 +122,11 @@ impl Feed {
             cut,
             partition_count: self.partition_count,
         };
+        self.supplement = Supplement::default();
         let mut copy = FullCopy {
             reader: Reader::new(&records),
             at_ms: cut.at_ms,
-            sink: Checked::for_copy(sink, &mut self.abilities),
+            sink: Checked::for_copy(sink, &mut self.abilities, &mut self.supplement),
             libraries: None,
         };
         let mut reader = ChangeReader::new(snapshots, cut, |_| None);
@@ -170,6 +178,7 @@ impl Feed {
         let old = pinned(&self.cut);
         let new = pinned(cut);
         let mut writer = TransactionWriter::new(out);
+        self.supplement.write(&mut writer)?;
         let mut keys = ChangedKeys::new(&old, &new, &self.cache, self.abilities, &mut writer);
         let mut reader = ChangeReader::new(snapshots, cut, |number| self.marks.get(&number));
         let marks = read_partitions(cut, |index| keys.partition(&mut reader, index))?;
@@ -182,7 +191,11 @@ impl Feed {
         }
         let indexes = indexes_of(&new, self.abilities.has_modules.then_some(0))?;
         writer.change_indexes(&self.indexes, &indexes)?;
+        if self.abilities.may_be_redis_6() {
+            writer.keep_streams_from_redis_6()?;
+        }
         let written = writer.finish()?;
+        self.supplement = Supplement::default();
         self.indexes = indexes;
         self.marks = marks;
         self.libraries = libraries;

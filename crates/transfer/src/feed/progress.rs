@@ -130,8 +130,9 @@ impl Progress {
             if self.must_confirm && sent.missing_confirmations > 0 {
                 return refuse(
                     "the replica has dropped a transaction, as it does if it lacks the JSON or \
-                     the search module, or if `rename-command` has taken one of its commands \
-                     away: its log names the command",
+                     the search module, if it is Redis 6 and gets a stream or a function library, \
+                     or if `rename-command` has taken one of its commands away: its log names the \
+                     command",
                 );
             }
             self.snapshot_ms = sent.snapshot_ms;

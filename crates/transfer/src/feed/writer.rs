@@ -65,6 +65,7 @@ pub struct TransactionWriter<'a> {
     written: Written,
     database: Option<u64>,
     open: Option<OpenKey>,
+    has_whole_stream: bool,
 }
 
 impl<'a> TransactionWriter<'a> {
@@ -75,6 +76,7 @@ impl<'a> TransactionWriter<'a> {
             written: Written::default(),
             database: None,
             open: None,
+            has_whole_stream: false,
         }
     }
 
@@ -118,6 +120,15 @@ impl<'a> TransactionWriter<'a> {
             self.command(&index.create())?;
         }
         Ok(())
+    }
+
+    /// Redis 6 would fail at the `RESTORE` of a stream, and run the rest as if nothing were missing.
+    /// A command that it does not know makes it drop the transaction instead.
+    pub(super) fn keep_streams_from_redis_6(&mut self) -> Result<()> {
+        if !self.has_whole_stream {
+            return Ok(());
+        }
+        self.command(&["PEXPIRETIME", "streams-need-redis-7"])
     }
 
     /// Replaces a key of any type.
@@ -171,6 +182,7 @@ impl<'a> TransactionWriter<'a> {
 
 impl Sink for TransactionWriter<'_> {
     fn begin(&mut self, key: &Key) -> Result<()> {
+        self.has_whole_stream |= key.kind == Kind::Stream;
         self.open = Some(match key.kind {
             Kind::Stream => OpenKey::Stream {
                 key: key.clone(),

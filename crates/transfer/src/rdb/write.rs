@@ -8,7 +8,7 @@ use std::io::{Cursor, SeekFrom};
 use bytes::Bytes;
 use mds_commands::rdb::{
     CHECKSUM, COMMON_VERSION, FIELD_EXPIRY_VERSION, NEW_STREAMS_VERSION, NODE_ENTRIES,
-    VALKEY_VERSION, form, json, put_node, put_state, with_footer,
+    VALKEY_VERSION, form, json, put_node, put_state, put_state_without_counters, with_footer,
 };
 
 use super::{code, header, put_length, put_string};
@@ -34,6 +34,8 @@ pub enum Dialect {
     Redis,
     /// Valkey 9 for hash fields that expire.
     Valkey,
+    /// As `Redis`, but streams lose their counters, so that Redis 6 reads them too.
+    Redis6,
 }
 
 /// A value that is being written.
@@ -66,8 +68,11 @@ impl Value {
             (Kind::Set, _) => (form::SET, BASIC_VERSION),
             (Kind::Hash, _) => (form::HASH, BASIC_VERSION),
             (Kind::SortedSet, _) => (form::SORTED_SET, BASIC_VERSION),
+            (Kind::Stream, Dialect::Redis6) => (form::STREAM, BASIC_VERSION),
             (Kind::Stream, _) => (form::STREAM_COUNTED, COMMON_VERSION),
-            (Kind::ExpiringHash, Dialect::Redis) => (form::HASH_WITH_EXPIRY, FIELD_EXPIRY_VERSION),
+            (Kind::ExpiringHash, Dialect::Redis | Dialect::Redis6) => {
+                (form::HASH_WITH_EXPIRY, FIELD_EXPIRY_VERSION)
+            }
             (Kind::ExpiringHash, Dialect::Valkey) => {
                 (form::VALKEY_HASH_WITH_EXPIRY, VALKEY_VERSION)
             }
@@ -117,7 +122,9 @@ impl Value {
             Piece::Field(name, value, at_ms) => {
                 let dialect = (self.kind == Kind::ExpiringHash).then_some(self.dialect);
                 match dialect {
-                    Some(Dialect::Redis) => put_length(out, at_ms.map_or(0, |ms| ms.max(1))),
+                    Some(Dialect::Redis | Dialect::Redis6) => {
+                        put_length(out, at_ms.map_or(0, |ms| ms.max(1)))
+                    }
                     None if at_ms.is_some() => return refuse("a field expires unexpectedly"),
                     _ => {}
                 }
@@ -136,6 +143,10 @@ impl Value {
                 if self.node.len() == NODE_ENTRIES || self.node_bytes >= NODE_BYTES {
                     self.close_node(out);
                 }
+            }
+            Piece::State(state) if self.dialect == Dialect::Redis6 && !state.is_new() => {
+                self.close_node(out);
+                put_state_without_counters(out, &state, self.length);
             }
             Piece::State(state) => {
                 self.close_node(out);

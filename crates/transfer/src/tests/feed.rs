@@ -491,7 +491,7 @@ fn no_copy_risks_the_data_of_a_replica_on_the_word_of_its_handshake() {
     for command in ["JSON.SET x $ 1", "XADD x IDMP producer 1 * f v"] {
         let node = Node::default();
         let mut abilities = Abilities::of(None, true);
-        abilities.forbids_trial = true;
+        abilities.on_silence(true);
         node.run(2, "SET plain 1");
         drop(Link::to(&node, abilities).unwrap());
         node.run(2, command);
@@ -499,8 +499,66 @@ fn no_copy_risks_the_data_of_a_replica_on_the_word_of_its_handshake() {
         let refusal = Link::to(&node, abilities).err().unwrap().to_string();
         assert!(refusal.contains("does not answer at its port"), "{refusal}");
         node.pins.borrow_mut().clear();
-        abilities.forbids_trial = false;
+        abilities.on_silence(false);
         Link::to(&node, abilities).unwrap();
+    }
+}
+
+fn of_silent_redis_6_or_7() -> Abilities {
+    let mut abilities = Abilities::of(None, false);
+    abilities.on_silence(true);
+    abilities
+}
+
+/// The words of the next transaction.
+fn next_words(feed: &mut Feed, node: &Node) -> String {
+    let mut stream = Vec::new();
+    feed.step(node, &mut stream).unwrap();
+    let stream = String::from_utf8_lossy(&stream);
+    let words = stream.lines().filter(|line| !line.starts_with(['*', '$']));
+    Vec::from_iter(words).join(" ")
+}
+
+#[test]
+fn a_replica_that_may_be_redis_6_can_load_its_copy_and_gets_the_rest_in_a_transaction() {
+    let node = Node::default();
+    for command in [
+        "XADD x 1 f v",
+        "XADD x 2 f v",
+        "XADD x 3 f v",
+        "XGROUP CREATE x g 0",
+        "XREADGROUP GROUP g c COUNT 2 STREAMS x >",
+        "XDEL x 1",
+    ] {
+        node.run(2, command);
+    }
+    let library = format!("#!lua name=l\nredis.register_function('f', {BODY})");
+    store_library(&node, library);
+    let mut abilities = of_silent_redis_6_or_7();
+    let file = std::io::Cursor::new(Vec::new());
+    let mut writer = crate::rdb::Writer::new(file, abilities.dialect());
+    let mut feed = Feed::copy(&node, PARTITIONS, abilities, &mut writer).unwrap();
+    let file = writer.finish().unwrap().into_inner();
+    assert!(file.starts_with(b"REDIS0009"));
+    let first = next_words(&mut feed, &node);
+    let expected = "SELECT 2 XSETID x 3-0 ENTRIESADDED 3 MAXDELETEDID 1-0 \
+                    XGROUP SETID x g 2-0 ENTRIESREAD 2 FUNCTION LOAD #!lua name=l";
+    assert!(first.contains(expected), "{first}");
+    assert_eq!(next_words(&mut feed, &node), "");
+
+    abilities.on_dropped_transaction();
+    let refusal = Link::to(&node, abilities).err().unwrap().to_string();
+    assert!(refusal.contains("needs Redis 7"), "{refusal}");
+}
+
+#[test]
+fn redis_6_has_to_drop_only_a_transaction_that_creates_a_stream() {
+    let node = Node::default();
+    let mut link = Link::to(&node, of_silent_redis_6_or_7()).unwrap();
+    for (command, is_dropped) in [("HSET h f v", false), ("XADD x 1 f v", true)] {
+        node.run(0, command);
+        let words = next_words(&mut link.feed, &node);
+        assert_eq!(words.contains("PEXPIRETIME"), is_dropped, "{words}");
     }
 }
 
