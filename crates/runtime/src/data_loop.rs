@@ -80,6 +80,9 @@ pub(super) type ActivityCall = (Topic, oneshot::Sender<Option<Activity>>);
 /// A step before the node's stop, and who waits for its end.
 pub(super) type LeaveCall = (StopStep, oneshot::Sender<()>);
 
+/// A report that the node's options conflict, and who waits until the node is unready.
+pub(super) type ConflictCall = oneshot::Sender<()>;
+
 /// What came of opening the store.
 pub(super) struct Opening {
     /// The grant of its latest salvage.
@@ -131,6 +134,7 @@ pub(super) struct DataLoopParts {
     /// This thread is one of them; those that work behind give way to them.
     pub(super) requests: Arc<RequestThreads>,
     pub(super) leaving: mpsc::Receiver<LeaveCall>,
+    pub(super) conflicts: mpsc::Receiver<ConflictCall>,
     /// Whoever answers for this node when others ask how it is.
     pub(super) inquiries: mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>,
     pub(super) rdb_calls: mpsc::Sender<super::rdb::RdbCall>,
@@ -288,6 +292,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     }
     drop(parts.may_open);
     shared.spawn(leave_task(shared.clone(), parts.leaving));
+    shared.spawn(conflict_task(shared.clone(), parts.conflicts));
     shared.spawn(attach_task(shared.clone(), parts.store));
     shared.spawn(call_task(shared.clone(), parts.calls));
     shared.spawn(pipelines::accept_task(shared.clone(), parts.pipelines));
@@ -675,11 +680,17 @@ async fn leave_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<LeaveCall>) 
         match step {
             StopStep::TakeLeave(notice) => shared.take_leave(notice).await,
             StopStep::AwaitReplica => shared.await_replica().await,
-            StopStep::ReportConflict => {
-                shared.core.borrow_mut().readiness.has_conflicting_options = true;
-            }
         }
         // The caller may have lost its patience.
+        let _ = caller.send(());
+    }
+}
+
+/// The ports will not open in this run, so clients must be sent elsewhere.
+async fn conflict_task(shared: Rc<DataLoop>, mut calls: mpsc::Receiver<ConflictCall>) {
+    while let Some(caller) = calls.recv().await {
+        shared.core.borrow_mut().readiness.has_conflicting_options = true;
+        // The caller may have been dropped.
         let _ = caller.send(());
     }
 }

@@ -23,7 +23,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::access::Authenticator;
-use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
+use super::data_loop::{ActivityCall, Call, ConflictCall, Health, LeaveCall};
 use super::introductions::Introductions;
 use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
 use super::rdb::RdbCalls;
@@ -43,6 +43,7 @@ pub struct NodeHandle {
     pub(super) calls: mpsc::Sender<Call>,
     pub(super) pipelines: mpsc::Sender<PipelineCall>,
     pub(super) leave: mpsc::Sender<LeaveCall>,
+    pub(super) conflicts: mpsc::Sender<ConflictCall>,
     pub(super) shutdown: Arc<Notify>,
     pub(super) admin: mpsc::Sender<control_loop::AdminCall>,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
@@ -125,15 +126,19 @@ impl NodeHandle {
         self.prepare_stop(StopStep::AwaitReplica).await;
     }
 
-    /// Makes the node unready until it stops, because its options conflict with the cluster's.
-    pub async fn report_conflicting_options(&self) {
-        self.prepare_stop(StopStep::ReportConflict).await;
-    }
-
     async fn prepare_stop(&self, step: StopStep) {
         let (caller, done) = oneshot::channel();
         // If the data thread has ended, or is doing so already, there is nobody to take leave of.
         if self.leave.try_send((step, caller)).is_ok() {
+            let _ = done.await;
+        }
+    }
+
+    /// Makes the node unready until it stops, because its options conflict with the cluster's.
+    pub async fn report_conflicting_options(&self) {
+        let (caller, done) = oneshot::channel();
+        // A node whose data thread has ended is unready anyway.
+        if self.conflicts.send(caller).await.is_ok() {
             let _ = done.await;
         }
     }

@@ -241,6 +241,7 @@ impl Runtime {
         let (stop, stopped) = watch::channel(false);
         retries.last_until(stopped.clone());
         let (leave_tx, leaving) = mpsc::channel(1);
+        let (conflicts_tx, conflicts) = mpsc::channel(1);
         let shutdown = Arc::new(Notify::new());
         let (view_tx, view) = watch::channel(control.view().clone());
         let (fatal_tx, fatal) = watch::channel(None);
@@ -316,6 +317,7 @@ impl Runtime {
             reports: reports_tx,
             requests,
             leaving,
+            conflicts,
             shutdown: shutdown.clone(),
             inquiries: inquiries_tx,
             rdb_calls: rdb_calls_tx,
@@ -347,6 +349,7 @@ impl Runtime {
             calls: calls_tx,
             pipelines: pipelines_tx,
             leave: leave_tx,
+            conflicts: conflicts_tx,
             shutdown,
             admin: admin_tx,
             view,

@@ -53,8 +53,6 @@ pub(super) enum StopStep {
     /// With the time for which it is announced.
     TakeLeave(Duration),
     AwaitReplica,
-    /// The ports will not open in this run, so clients must be sent elsewhere.
-    ReportConflict,
 }
 
 /// Until when the replies of a client may be on their way, in the kernel or in a proxy. A pool's

@@ -86,7 +86,7 @@ pub(super) fn loopback_only(cluster: &Cluster) -> Option<Draft> {
 }
 
 /// Nodes whose `min-replicas-to-write` is not met.
-pub(super) fn too_few_replicas(cluster: &Cluster) -> Option<Draft> {
+pub(super) fn min_replicas_unmet(cluster: &Cluster) -> Option<Draft> {
     let has_link = |report: &Report| {
         let replica = report.redis_replica.as_ref();
         replica.is_some_and(|replica| matches!(replica.state, LinkState::Online(_)))
@@ -99,7 +99,7 @@ pub(super) fn too_few_replicas(cluster: &Cluster) -> Option<Draft> {
         subject(&nodes, "refuses", "refuse")
     );
     (!nodes.is_empty()).then(|| {
-        Draft::new("too_few_replicas", Level::Warning, clause)
+        Draft::new("min_replicas_unmet", Level::Warning, clause)
             .about(&nodes)
             .why("Fewer replicas run than min-replicas-to-write asks for.")
             .advise("Start or add nodes, or restart without that option.")

@@ -164,7 +164,7 @@ pub(crate) fn of(
         redis_servers::sentinels,
         redis_servers::refused_replicas,
         redis_replica::link,
-        hosts::too_few_replicas,
+        hosts::min_replicas_unmet,
         hosts::listed_host_missing,
         hosts::loopback_only,
         hosts::settings_differ,

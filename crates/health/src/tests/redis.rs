@@ -44,7 +44,7 @@ fn the_advice_on_a_handover_follows_its_stage() {
 fn a_node_that_refuses_writes_for_lack_of_replicas_is_not_well() {
     let asking = |count| Scene::three().says(1, |report| report.replicas_min = Some(count));
     assert_eq!(asking(2).kinds(), Scene::three().kinds());
-    assert_eq!(asking(3).kinds(), ["too_few_replicas"]);
+    assert_eq!(asking(3).kinds(), ["min_replicas_unmet"]);
 }
 
 #[test]

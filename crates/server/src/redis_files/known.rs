@@ -96,7 +96,7 @@ impl Known {
     }
 
     /// The node has no data, and leaves the files to their running Redis.
-    pub(crate) fn leave_to_redis(&mut self, _: &Present) {
+    pub(crate) fn leave_to_redis(&mut self) {
         *self = Known::default();
     }
 
@@ -257,7 +257,7 @@ mod tests {
     fn a_node_takes_the_place_of_a_running_redis_only_after_a_cut_over() {
         for is_cut_over in [false, true] {
             let mut known = Known::default();
-            known.leave_to_redis(&in_use(1, "early"));
+            known.leave_to_redis();
             if is_cut_over {
                 known.cut_over(&in_use(1, "early"), vec!["last".to_owned()]);
             }

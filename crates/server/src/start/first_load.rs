@@ -258,10 +258,10 @@ impl FirstLoad {
         let is_beside_redis = self.files.are_in_use()
             && (handle.view().members.len() == 1 || cluster_has_keys(routes).await == Ok(false));
 
-        let change = match self.choice {
-            Choice::Auto | Choice::Load if handle.view().load.is_some() => Known::see,
-            Choice::Auto if is_beside_redis => Known::leave_to_redis,
-            Choice::Auto | Choice::Load | Choice::Ignore => Known::ignore,
+        let change = |known: &mut Known, present: &_| match self.choice {
+            Choice::Auto | Choice::Load if handle.view().load.is_some() => known.see(present),
+            Choice::Auto if is_beside_redis => known.leave_to_redis(),
+            Choice::Auto | Choice::Load | Choice::Ignore => known.ignore(present),
         };
         self.records().note(&self.files, change);
 

@@ -380,6 +380,7 @@ impl Command<'_> {
         opened: &Opened<'_>,
         options: &Restore,
         prepared: &Prepared<'_, '_>,
+        unlimited: &[u8],
     ) -> Result<Plan> {
         let manifest = opened.manifest;
         let is_whole = options.keyspaces.is_empty() && options.prefix.is_empty();
@@ -388,7 +389,6 @@ impl Command<'_> {
             is_whole && keyspace.is_some() || prepared.loads.contains_key(keyspace)
         });
         let present = self.node.key_counts(shown, &options.prefix)?;
-        let unlimited = self.limits_to_undo(manifest, options);
         let evicting_more = prepared.loads.iter().filter_map(|(into, (from, _))| {
             into.filter(|into| !unlimited.contains(into))
                 .filter(|into| manifest.evicts_less(*from, &self.target, *into))
@@ -419,7 +419,7 @@ impl Command<'_> {
             database_limits: Default::default(),
             volatile_databases: Vec::new(),
             evicting_more: evicting_more.collect(),
-            unlimited,
+            unlimited: unlimited.to_vec(),
             libraries: prepared.library_count(),
             way_back: way_back.as_ref().map(|status| status.location.clone()),
             way_back_error: way_back.and_then(|status| status.error),
@@ -579,7 +579,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         node.check_disk_space()?;
     }
     command.spare_existing_keys(&mut settings, &prepared)?;
-    let mut plan = command.plan(&opened, &options, &prepared)?;
+    let mut plan = command.plan(&opened, &options, &prepared, &unlimited)?;
     plan.set_settings(&settings);
     if args.dry_run {
         let text = format!("{}\nThis was a dry run: nothing has changed.", plan.text());

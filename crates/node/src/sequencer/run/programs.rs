@@ -255,9 +255,10 @@ impl Run {
             let published = execution.messages().len();
             let run = |program| source.deferring(|| execution.run(program, allowance));
             let Some(reply) = program.map_or(Some(Reply::Ok), run) else {
-                obstacle = Some(match source.is_brief {
-                    true => Obstacle::NeedsWorker,
-                    false => Obstacle::Stop(Stop::Finished),
+                obstacle = Some(if source.is_brief {
+                    Obstacle::NeedsWorker
+                } else {
+                    Obstacle::Stop(Stop::Finished)
                 });
                 break;
             };
@@ -311,15 +312,17 @@ impl Run {
             }
             return Ok(Allowance::BRIEF);
         }
-        let allowance = match is_first {
-            true => Allowance::for_database(self.script_settings.time_max),
-            false if self.scripts < SCRIPTS_MAX => Allowance::MODEST,
-            false => return Err(Obstacle::Stop(Stop::Finished)),
+        let allowance = if is_first {
+            Allowance::for_database(self.script_settings.time_max)
+        } else if self.scripts < SCRIPTS_MAX {
+            Allowance::MODEST
+        } else {
+            return Err(Obstacle::Stop(Stop::Finished));
         };
-        Ok(match has_scripts {
-            true => allowance.with_memory(script_bytes(&self.memory)),
-            false => allowance,
-        })
+        if has_scripts {
+            return Ok(allowance.with_memory(script_bytes(&self.memory)));
+        }
+        Ok(allowance)
     }
 
     /// The bytes that an execution adds to the run, or why it is refused.
@@ -362,10 +365,10 @@ impl Run {
             return Err(RequestError::OutOfMemory);
         }
         let needed = COPIES * written + memory_to_send(answered);
-        match written + answered <= LARGE_BYTES || self.memory.admits(needed) {
-            true => Ok(written + answered),
-            false => Err(RequestError::OutOfMemory),
+        if written + answered > LARGE_BYTES && !self.memory.admits(needed) {
+            return Err(RequestError::OutOfMemory);
         }
+        Ok(written + answered)
     }
 
     /// False if the first command was refused instead, or has to be tried again.
@@ -424,9 +427,10 @@ impl Run {
         }
         self.messages.append(&mut effects.messages);
         for (done, has_changed) in replies {
-            let version = match has_changed {
-                true => self.top,
-                false => self.version_found(source).unwrap_or(before),
+            let version = if has_changed {
+                self.top
+            } else {
+                self.version_found(source).unwrap_or(before)
             };
             self.answer(Ok(Done { version, ..done }), has_changed);
         }
