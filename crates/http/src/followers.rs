@@ -87,8 +87,17 @@ pub(super) async fn note(State(app): Shared, body: Body) -> Handled {
     };
     follower.check().map_err(bad_request)?;
     scan::partition_count(&app)?;
-    let request = RingRequest::NoteFollower(follower);
+    let request = RingRequest::NoteFollower(follower.clone());
     app.database.change_ring(RequestId(0), request).await?;
+    // The follower stores the noted time of this reply, which tells the cluster from its copies.
+    let has_report = |view: &ClusterView| {
+        let noted = view.followers.get(&follower.location);
+        noted.is_some_and(|noted| noted.received_ms == follower.received_ms)
+    };
+    if !load::learns(&app, has_report).await {
+        let why = "the cluster has accepted the report, but this node has not applied it yet";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
+    }
     Ok(list(State(app)).await)
 }
 

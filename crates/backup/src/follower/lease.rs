@@ -44,6 +44,8 @@ struct State {
     has_closed_keys: bool,
     is_idle: bool,
     prompt_reports: u64,
+    /// Another thread waits for the end of the next report.
+    is_awaited: bool,
     /// The next report is its last.
     has_finished: bool,
 }
@@ -69,6 +71,7 @@ impl Lease {
             has_closed_keys: false,
             is_idle: false,
             prompt_reports: PROMPT_REPORTS,
+            is_awaited: false,
             has_finished: false,
         }))
     }
@@ -123,6 +126,14 @@ impl Lease {
         std::mem::replace(&mut state.report.error, error)
     }
 
+    /// Has [`Lease::keep`] send a report now, and returns when that is answered or has failed.
+    pub(super) fn await_report(&self) {
+        self.state().is_awaited = true;
+        while self.state().is_awaited {
+            std::thread::sleep(STOP_CHECK_EVERY);
+        }
+    }
+
     /// Makes [`Lease::keep`] free the lease, and return.
     pub(super) fn finish(&self) {
         self.state().has_finished = true;
@@ -136,7 +147,9 @@ impl Lease {
             if self.state().has_finished {
                 return reporter.release();
             }
+            let was_awaited = self.state().is_awaited;
             reporter.report();
+            self.state().is_awaited &= !was_awaited;
             while !self.state().is_report_due(began.elapsed()) {
                 std::thread::sleep(STOP_CHECK_EVERY);
             }
@@ -263,7 +276,7 @@ impl State {
             REPORT_EVERY
         };
         let is_prompt = self.prompt_reports > 0 && elapsed >= PROMPT_REPORT_EVERY;
-        self.has_finished || is_prompt || elapsed >= every
+        self.has_finished || self.is_awaited || is_prompt || elapsed >= every
     }
 
     fn lose(&mut self) {

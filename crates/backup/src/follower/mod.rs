@@ -168,6 +168,14 @@ impl Follower<'_> {
                 });
             }
             self.lease.note_state(Some(&chain), outcome.clone().err());
+            // Otherwise a copy of the cluster from before this chain could take over.
+            if outcome.is_ok() && !chain.has_own_note() {
+                self.lease.await_report();
+                chain.prepare_stop();
+                // The changes are stored, whether this succeeds or not.
+                drop(self.step(&mut chain, &Unwatched));
+                self.lease.note_state(Some(&chain), None);
+            }
         }
         match outcome {
             Ok(()) => {

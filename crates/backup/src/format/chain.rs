@@ -148,6 +148,12 @@ impl Chain {
         }
     }
 
+    /// Whether a delta has a note of this chain, which tells the cluster from all earlier copies.
+    pub fn has_own_note(&self) -> bool {
+        let newest = self.path.last();
+        newest.is_some_and(|delta| delta.noted_ms >= self.base.taken_at_ms())
+    }
+
     /// Its base.
     pub fn base(&self) -> &Manifest {
         &self.base

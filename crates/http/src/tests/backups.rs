@@ -108,21 +108,15 @@ fn a_follower_is_noted_shown_and_counts_as_a_backup() {
             "id": u64::MAX, "runner": "db1", "location": location, "stored_ms": stored_ms,
             "error": "é\n".repeat(2_000), "has_stopped": false,
         });
-        served
-            .put("/v1/backup/follower", report.to_string().as_bytes())
-            .status
+        served.put("/v1/backup/follower", report.to_string().as_bytes())
     };
-    assert_eq!(
-        [put("/b", 9_000), put("\x1b", 0), put("/b", u64::MAX)],
-        [200, 400, 400]
-    );
+    assert_eq!(put("/b", 9_000).json()[0]["stored_ms"], 9_000);
+    assert_eq!(put("\x1b", 0).status, 400);
+    assert_eq!(put("/b", u64::MAX).status, 400);
     let asked = served.database.ring_asked();
     let [(_, RingRequest::NoteFollower(follower))] = &asked[..] else {
         panic!("{asked:?}");
     };
-    let mut view = three_members();
-    view.followers.insert("/b".to_owned(), follower.clone());
-    served.database.set_view(view);
     let status = served.get("/v1/status").json();
     let lag_ms = follower.received_ms - 9_000;
     assert!(status["continuous_backups"][0]["lag_ms"].as_u64() >= Some(lag_ms));

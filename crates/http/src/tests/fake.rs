@@ -36,7 +36,7 @@ use crate::database::{
 
 /// The stand-in.
 pub(crate) struct FakeDatabase {
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
 }
 
 struct State {
@@ -91,7 +91,7 @@ pub(crate) fn three_members() -> ClusterView {
 impl FakeDatabase {
     pub(crate) fn new() -> Arc<FakeDatabase> {
         Arc::new(FakeDatabase {
-            state: Mutex::new(State {
+            state: Arc::new(Mutex::new(State {
                 view: Arc::new(three_members()),
                 db: MemoryDatabase::default(),
 
@@ -117,7 +117,7 @@ impl FakeDatabase {
                 hints: Vec::new(),
                 away: Vec::new(),
                 traced: BTreeMap::new(),
-            }),
+            })),
         })
     }
 
@@ -424,6 +424,16 @@ impl Database for FakeDatabase {
     ) -> Answer<'_, Result<TransitionView, AdminError>> {
         Box::pin(async move {
             let mut state = self.state.lock().unwrap();
+            if let RingRequest::NoteFollower(report) = &change {
+                // As on a real node, the view gets it after the reply.
+                let shared = self.state.clone();
+                let report = report.clone();
+                tokio::spawn(async move {
+                    let mut state = shared.lock().unwrap();
+                    let followers = &mut Arc::make_mut(&mut state.view).followers;
+                    followers.insert(report.location.clone(), report);
+                });
+            }
             state.ring_asked.push((change_id, change));
             let mut view = state.view.transition.clone();
             view.stage = RingStage::Prepare;

@@ -56,6 +56,7 @@ impl Api for Cluster {
             status.runner = report.runner;
             status.is_running = !report.has_stopped;
             status.error = report.error;
+            status.stored_ms = status.stored_ms.max(report.stored_ms);
         } else if self.denies_listing {
             return Ok(Response {
                 status: StatusCode::FORBIDDEN,
@@ -128,6 +129,24 @@ fn a_follower_that_stops_on_standby_does_not_become_the_last_one() {
     lease.finish();
     lease.keep(&cluster, &location, &Quiet);
     assert_eq!(cluster.status().runner, "db1");
+}
+
+#[test]
+fn an_awaited_report_brings_the_note_of_the_newest_instant() {
+    let directory = tempfile::tempdir().unwrap();
+    let location = open(directory.path());
+    let cluster = Cluster::after("db1", &location, 0);
+    let lease = Lease::new(1, "db1".to_owned(), location.name());
+    let noted_ms = std::thread::scope(|scope| {
+        scope.spawn(|| lease.keep(&cluster, &location, &Quiet));
+        lease.await_report();
+        lease.state().report.stored_ms = NOW_MS;
+        lease.await_report();
+        let noted_ms = lease.noted_ms();
+        lease.finish();
+        noted_ms
+    });
+    assert_eq!(noted_ms, NOW_MS);
 }
 
 #[test]
