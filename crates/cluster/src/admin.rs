@@ -148,8 +148,8 @@ pub enum RingRequest {
     NoteReplacement(mds_types::Epoch),
     /// A change with the parts that need feature level 16.
     Planned(PlannedChange),
-    /// Note values that a member's configuration has set.
-    Declare(Vec<crate::state::Declaration>),
+    /// Note values that a member's configuration has set, and users that agree with it.
+    Declare(Vec<crate::state::Declaration>, Vec<crate::state::InForce>),
 }
 
 impl RingRequest {

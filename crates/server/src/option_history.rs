@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use mds_access::Secret;
 use mds_access::password::{salt_of, sha256_hex};
-use mds_cluster::state::{Declaration, Declarations, levels};
+use mds_cluster::state::{Declaration, Declarations, InForce, levels};
 use mds_cluster::{AdminRequest, ClusterView, RingRequest};
 use mds_runtime::NodeHandle;
 use mds_types::RequestId;
@@ -189,6 +189,7 @@ impl OwnOptions {
             record,
             changes,
             remarks: Vec::new(),
+            in_force: Vec::new(),
         }
     }
 }
@@ -236,6 +237,8 @@ pub(crate) struct History {
     changes: BTreeMap<String, Change>,
     /// Further values for the cluster to remember.
     remarks: Vec<Declaration>,
+    /// The users that agree with the options, for the cluster to remember.
+    pub(crate) in_force: Vec<InForce>,
 }
 
 impl History {
@@ -302,7 +305,8 @@ impl History {
 
     async fn record_in_cluster(mut self, mut handle: NodeHandle) -> bool {
         let values = self.to_declare(&handle.view().declarations);
-        if timeout(RECORD_PATIENCE, declare(values, &mut handle)).await != Ok(Some(())) {
+        let declared = declare(values, std::mem::take(&mut self.in_force), &mut handle);
+        if timeout(RECORD_PATIENCE, declared).await != Ok(Some(())) {
             tracing::warn!("the cluster has not recorded the options of this start");
         }
         self.take_revisions(&handle.view().declarations);
@@ -311,16 +315,22 @@ impl History {
 }
 
 /// Returns when this node's view has the values. `None` if Raft has refused them.
-async fn declare(values: Vec<Declaration>, handle: &mut NodeHandle) -> Option<()> {
-    let Some(&last) = values.last() else {
+async fn declare(
+    values: Vec<Declaration>,
+    in_force: Vec<InForce>,
+    handle: &mut NodeHandle,
+) -> Option<()> {
+    if values.is_empty() && in_force.is_empty() {
         return Some(());
-    };
-    let old_revision = handle.view().declarations.revision_of(last);
+    }
+    let last = values.last().copied();
+    let revision_in = |view: &ClusterView| view.declarations.revision_of(last?);
+    let old_revision = revision_in(&handle.view());
     let request = RequestId(0);
-    let ask = RingRequest::Declare(values);
+    let ask = RingRequest::Declare(values, in_force);
     let answer = handle.admin(AdminRequest::Ring { request, ask }).await?;
     answer.ok()?;
-    while handle.view().declarations.revision_of(last) == old_revision {
+    while last.is_some() && revision_in(&handle.view()) == old_revision {
         handle.view_changed().await.then_some(())?;
     }
     Some(())

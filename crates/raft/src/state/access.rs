@@ -71,20 +71,23 @@ impl ClusterState {
         if is != was {
             return Response::Refused(USER_CHANGED.to_owned());
         }
-        let Some(line) = becomes else {
+        if let Some(line) = becomes {
+            if name.len() > USER_NAME_BYTES_MAX || line.len() > USER_BYTES_MAX {
+                return Response::Refused(format!(
+                    "a user name may have at most {USER_NAME_BYTES_MAX} bytes, and the user's \
+                     rules at most {USER_BYTES_MAX} bytes"
+                ));
+            }
+            if is.is_none() && users.len() >= USERS_MAX {
+                return Response::Refused(format!("the limit of {USERS_MAX} users is reached"));
+            }
+            users.insert(name.to_owned(), line.to_owned());
+        } else {
             users.remove(name);
-            return Response::Done;
-        };
-        if name.len() > USER_NAME_BYTES_MAX || line.len() > USER_BYTES_MAX {
-            return Response::Refused(format!(
-                "a user name may have at most {USER_NAME_BYTES_MAX} bytes, and the user's rules at \
-                 most {USER_BYTES_MAX} bytes"
-            ));
         }
-        if is.is_none() && users.len() >= USERS_MAX {
-            return Response::Refused(format!("the limit of {USERS_MAX} users is reached"));
+        if self.level >= levels::SAFE_DEFAULTS {
+            self.declarations.users.note_change(name, was, becomes);
         }
-        users.insert(name.to_owned(), line.to_owned());
         Response::Done
     }
 

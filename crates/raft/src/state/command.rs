@@ -273,8 +273,8 @@ pub enum Command {
     NoteReplacement(Epoch),
     /// As [`Command::BeginTransition`], for a planned change.
     BeginPlanned(RequestId, PlannedChange),
-    /// Notes values that a member's configuration has set.
-    Declare(Vec<super::Declaration>),
+    /// Notes values that a member's configuration has set, and users that agree with it.
+    Declare(Vec<super::Declaration>, Vec<super::InForce>),
 }
 
 impl fmt::Display for Command {
@@ -339,7 +339,7 @@ impl fmt::Display for Command {
             Command::GrantRepair { member, .. } => write!(f, "grant a repair to {member}"),
             Command::MergeSettings(_) => write!(f, "store the cluster's settings"),
             Command::SetDefaultKeyspace { chosen, .. } => write!(f, "default to {chosen:?}"),
-            Command::Declare(values) => write!(f, "note {} configured values", values.len()),
+            Command::Declare(values, _) => write!(f, "note {} configured values", values.len()),
             Command::AdmitRedisReplica(link) => write!(f, "admit the replica {:?}", link.address),
             Command::NoteReplacement(epoch) => write!(f, "note a replacement in epoch {}", epoch.0),
             // What is kept of passwords is for no log.

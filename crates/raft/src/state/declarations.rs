@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
+use super::{ClusterState, InForce, Response, UserOrigins};
+
 /// The declarations that are remembered, at most. The oldest ones go first.
 const DECLARATIONS_MAX: usize = 2 * super::USERS_MAX;
 
@@ -26,6 +28,8 @@ pub struct Declaration {
 pub struct Declarations {
     remembered: VecDeque<Declaration>,
     forgotten: u64,
+    /// The users that are still as they were declared.
+    pub users: UserOrigins,
 }
 
 impl Declarations {
@@ -51,9 +55,18 @@ impl Declarations {
     }
 }
 
+impl ClusterState {
+    pub(super) fn declare(&mut self, values: &[Declaration], in_force: &[InForce]) -> Response {
+        self.declarations.add(values);
+        for found in in_force {
+            self.declarations.users.confirm(found, &self.access.users);
+        }
+        Response::Done
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::ClusterState;
     use super::*;
 
     #[test]

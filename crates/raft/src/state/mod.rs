@@ -37,6 +37,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 mod transition;
+mod user_origins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,6 +71,7 @@ pub use settings::{DefaultKeyspace, EventSetting, Settings};
 pub use transition::{
     Blocker, REMOVED_MAX, REQUESTS_MAX, RequestFate, RequestRecord, Transition, WaitsFor,
 };
+pub use user_origins::{InForce, UserOrigins, UserPart};
 
 /// The epoch a cluster is born in.
 pub const FIRST_EPOCH: Epoch = Epoch(1);
@@ -224,10 +226,7 @@ impl ClusterState {
             Command::SetDefaultKeyspace { chosen, replaces } => {
                 self.set_default_keyspace(*chosen, *replaces)
             }
-            Command::Declare(declarations) => {
-                self.declarations.add(declarations);
-                Response::Done
-            }
+            Command::Declare(values, in_force) => self.declare(values, in_force),
             Command::AdmitRedisReplica(link) => self.redis_replicas.admit(link),
             Command::NoteReplacement(epoch) => self.redis_replicas.note_replacement(*epoch),
             Command::SetUser { name, was, becomes } => {

@@ -98,14 +98,15 @@ impl ClusterSetup {
         Ok(own)
     }
 
-    /// The options other than limits that conflict with those of a cluster of several nodes.
-    async fn unsettled(&self, history: &History, handle: &NodeHandle) -> Vec<String> {
+    /// The options other than limits that conflict with those of a cluster of several nodes, each
+    /// with the reason.
+    async fn unsettled(&self, history: &History, handle: &NodeHandle) -> Vec<(String, String)> {
         let mut options = self.unsettled_users(history, handle).await;
         let change = history.change(cluster_settings::OPTION);
         let is_overruled = |events| cluster_settings::is_overruled(events, &handle.view());
         if !matches!(change, Change::Known | Change::Edit) && self.events.is_some_and(is_overruled)
         {
-            options.push(cluster_settings::OPTION.to_owned());
+            options.push((cluster_settings::OPTION.to_owned(), UNSETTLED.to_owned()));
         }
         options
     }
@@ -140,15 +141,11 @@ impl ClusterSetup {
             conflicts.insert(limits::OPTION.to_owned(), reason);
         }
         if !is_alone {
-            let mut options = self.unsettled(&history, handle).await;
+            conflicts.extend(self.unsettled(&history, handle).await);
             if self.has_file && own.is_new {
-                options.extend(self.missing_users(&view));
+                let missing = self.missing_users(&view).into_iter();
+                conflicts.extend(missing.map(|option| (option, UNSETTLED.to_owned())));
             }
-            conflicts.extend(
-                options
-                    .into_iter()
-                    .map(|option| (option, UNSETTLED.to_owned())),
-            );
         }
         match self.on_conflict {
             OnConflict::Refuse if !conflicts.is_empty() => {

@@ -647,6 +647,24 @@ fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing()
     // Neither a restart nor a node that gets the file for the first time brings a user back.
     assert_eq!(call(&["ACL", "DELUSER", "kept"]), ":1");
     drop(first);
+    let first = started("user kept on\nuser edited off");
+
+    // Nor does an edit that has waited for a start, even if commands have restored the old state.
+    for command in [
+        "SETUSER late on",
+        "DELUSER late",
+        "SETUSER edited on",
+        "SETUSER edited off",
+    ] {
+        let words = Vec::from_iter(["ACL"].into_iter().chain(command.split(' ')));
+        assert!(!call(&words).starts_with('-'), "{command}");
+    }
+    drop(first);
+    fs::write(root.join("users.acl"), "user edited on\nuser late on").unwrap();
+    let (code, log) = Node::start(root, 71, &["--aclfile", "users.acl"]).ends();
+    assert_eq!(code, Some(3), "{log}");
+    assert!(log.contains("`user late` conflicts"), "{log}");
+    assert!(log.contains("`user edited` conflicts"), "{log}");
     let _first = started("user kept on\nuser edited off");
     drop(second);
     fs::write(root.join("old.acl"), "user kept on\nuser former on").unwrap();

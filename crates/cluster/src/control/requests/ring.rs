@@ -325,7 +325,7 @@ fn command_for(
         RingRequest::SetDefaultKeyspace { .. }
         | RingRequest::AdmitRedisReplica(_)
         | RingRequest::NoteReplacement(_)
-        | RingRequest::Declare(_)
+        | RingRequest::Declare(..)
             if state.level < mds_raft::state::levels::SAFE_DEFAULTS =>
         {
             return Err("this needs feature level 16: upgrade all members".to_owned());
@@ -337,7 +337,9 @@ fn command_for(
             return Ok(Command::AdmitRedisReplica(link.clone()));
         }
         RingRequest::NoteReplacement(epoch) => return Ok(Command::NoteReplacement(*epoch)),
-        RingRequest::Declare(values) => return Ok(Command::Declare(values.clone())),
+        RingRequest::Declare(values, in_force) => {
+            return Ok(Command::Declare(values.clone(), in_force.clone()));
+        }
         RingRequest::MergeSettings(change) => {
             return Ok(Command::MergeSettings(change.clone()));
         }

@@ -16,21 +16,26 @@ use std::path::Path;
 
 use mds_access::{DEFAULT, Secret, User};
 use mds_cluster::ClusterView;
-use mds_cluster::state::levels;
+use mds_cluster::state::{InForce, UserPart, levels};
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
 use mds_types::NodeId;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::{ClusterSetup, change, old_users};
+use super::{ClusterSetup, UNSETTLED, change, old_users};
 use crate::option_history::{self, Change, History, LEFT_OUT, OwnOptions, Value};
 
 /// The names of options in the [`History`].
 const PASSWORD: &str = "requirepass";
 const USER_PREFIX: &str = "user ";
 
+/// The user `default` of a configuration that has no line for it.
+const UNRESTRICTED: [&str; 5] = ["on", "nopass", "~*", "&*", "+@all"];
+
 const PASSWORD_KEPT: &str = "the cluster keeps its password, which differs from the one given to \
     this node: change it with `mydatastore user set --new-password default`";
+
+const CHANGED_BY_COMMAND: &str = "a command may have changed or deleted it after this \
+    configuration was written";
 
 const USER_MISSING: &str = "this node's files declare a user that the cluster has deleted: remove \
     its line, or add the user again with `mydatastore user set`";
@@ -39,34 +44,21 @@ fn user_option(name: &str) -> String {
     format!("{USER_PREFIX}{name}")
 }
 
-/// The name under which the history has the [`state_of`] an option when it was last in force.
-fn state_name(option: &str) -> String {
-    format!("state of {option}")
-}
-
-/// A hash of what the option sets in the cluster: a user, or the passwords of `default`.
-fn state_of(option: &str, view: &ClusterView) -> u64 {
-    let state = match option.strip_prefix(USER_PREFIX) {
-        Some(name) => view.access.users.get(name).cloned(),
-        None => users_of(view).find(DEFAULT.as_bytes()).and_then(|user| {
-            let secrets = user.passwords.iter().map(Secret::to_string);
-            secrets.reduce(|all, secret| all + &secret)
-        }),
-    };
-    state.map_or(LEFT_OUT, |text| xxh3_64(text.as_bytes()))
-}
-
-fn recorded_state(option: &str, view: &ClusterView) -> Option<u64> {
-    option_history::latest(&view.declarations, &state_name(option))
-}
-
-fn is_as_recorded(option: &str, view: &ClusterView) -> bool {
-    recorded_state(option, view).unwrap_or(LEFT_OUT) == state_of(option, view)
-}
-
-/// Whether a command has changed what the option sets. Only level 16 has a record of that.
+/// Whether a command may have changed what the option sets. Only level 16 has a record of that.
 fn is_changed_by_command(option: &str, view: &ClusterView) -> bool {
-    view.level >= levels::SAFE_DEFAULTS && !is_as_recorded(option, view)
+    if view.level < levels::SAFE_DEFAULTS {
+        return false;
+    }
+    let origins = &view.declarations.users;
+    let Some(name) = option.strip_prefix(USER_PREFIX) else {
+        let has_password = !users_of(view).default_user().passwords.is_empty();
+        return has_password && !origins.is_configured(DEFAULT, UserPart::Passwords);
+    };
+    if !view.access.users.contains_key(name) {
+        return origins.is_deleted(name);
+    }
+    let is_configured = |part| origins.is_configured(name, part);
+    !UserPart::ALL.into_iter().all(is_configured)
 }
 
 /// What this node is the first to ask of the cluster.
@@ -104,6 +96,11 @@ impl ClusterSetup {
         self.password.as_deref().filter(|text| !text.is_empty())
     }
 
+    /// Whether the options leave out this user. Every configuration has `default`.
+    fn lacks_user(&self, name: &str) -> bool {
+        name != DEFAULT && !self.users.contains_key(name)
+    }
+
     /// Adds the password, the users, and those that were deleted in the files since the last start.
     pub(super) fn add_users(
         &self,
@@ -136,12 +133,13 @@ impl ClusterSetup {
         Ok(())
     }
 
-    /// The options that are not in force, and are neither known nor edits that may apply.
+    /// The options that are not in force, and are neither known nor edits that may apply, each with
+    /// the reason.
     pub(super) async fn unsettled_users(
         &self,
         history: &History,
         handle: &NodeHandle,
-    ) -> Vec<String> {
+    ) -> Vec<(String, String)> {
         let view = handle.view();
         let mut options = Vec::new();
         for (option, change) in history.changes() {
@@ -150,15 +148,18 @@ impl ClusterSetup {
                 continue;
             }
             let name = user.unwrap_or(DEFAULT);
-            let is_deleted = user.is_some() && !self.users.contains_key(name);
-            let is_doubtful = match change {
-                Change::Known => false,
-                Change::Edit => !is_deleted && is_changed_by_command(option, &view),
-                Change::First => view.access.users.contains_key(name),
-                Change::Unsettled => true,
+            let reason = match change {
+                Change::Known => continue,
+                Change::Edit if self.lacks_user(name) => continue,
+                Change::First if view.access.users.contains_key(name) => UNSETTLED,
+                Change::Edit | Change::First if is_changed_by_command(option, &view) => {
+                    CHANGED_BY_COMMAND
+                }
+                Change::Edit | Change::First => continue,
+                Change::Unsettled => UNSETTLED,
             };
-            if is_doubtful && !self.is_in_force(option, handle).await {
-                options.push(option.clone());
+            if !self.is_in_force(option, handle).await {
+                options.push((option.clone(), reason.to_owned()));
             }
         }
         options
@@ -167,7 +168,7 @@ impl ClusterSetup {
     /// The users that the files of other members have declared, and this node's files lack.
     pub(super) fn missing_users(&self, view: &ClusterView) -> Vec<String> {
         let others = view.access.users.keys();
-        let others = others.filter(|name| *name != DEFAULT && !self.users.contains_key(*name));
+        let others = others.filter(|name| self.lacks_user(name));
         let is_declared = |option: &String| {
             let latest = option_history::latest(&view.declarations, option);
             latest.is_some_and(|value| value != LEFT_OUT)
@@ -185,68 +186,81 @@ impl ClusterSetup {
         }
     }
 
-    /// Has the cluster remember each state that comes from options: because only this start has
-    /// changed it since `before`, or because an option that sets it is in force.
-    async fn remark_states(
-        &self,
-        history: &mut History,
-        before: &ClusterView,
-        handle: &NodeHandle,
-    ) {
-        let view = handle.view();
-        let of_default = [PASSWORD.to_owned(), user_option(DEFAULT)];
-        let users = before.access.users.keys().chain(view.access.users.keys());
-        let mut options = BTreeSet::from_iter(users.map(|name| user_option(name)));
-        options.extend(of_default.clone());
-        let own = BTreeSet::from_iter(history.changes().map(|(option, _)| option.clone()));
-        let own_users = own.iter().filter(|option| option.starts_with(USER_PREFIX));
-        options.extend(own_users.cloned());
-        for option in options {
-            if is_as_recorded(&option, &view) {
-                continue;
-            }
-            // After an upgrade, either option for `default` begins the record of both.
-            let is_first = of_default.contains(&option) && recorded_state(&option, &view).is_none();
-            let setting = if is_first {
-                &of_default[..]
-            } else {
-                std::slice::from_ref(&option)
-            };
-            let mut is_from_options = is_as_recorded(&option, before);
-            for other in setting.iter().filter(|other| own.contains(*other)) {
-                is_from_options = is_from_options || self.is_in_force(other, handle).await;
-            }
-            if is_from_options {
-                history.remark(&state_name(&option), state_of(&option, &view));
-            }
-        }
-    }
-
     /// Whether the cluster has this user as the options declare it, or lacks it as they do.
     fn is_user_in_force(&self, name: &str, view: &ClusterView) -> bool {
+        if self.lacks_user(name) {
+            return !view.access.users.contains_key(name);
+        }
+        // Without a password, deleting the line of `default` must not open the cluster.
+        let asks_nothing = !self.users.contains_key(name) && self.given_password().is_none();
+        asks_nothing || self.parts_in_force(name, view) == UserPart::ALL
+    }
+
+    /// The parts in which a user of the cluster is as the options declare it.
+    fn parts_in_force(&self, name: &str, view: &ClusterView) -> Vec<UserPart> {
         let users = users_of(view);
-        let Some(rules) = self.users.get(name) else {
-            return name == DEFAULT || !view.access.users.contains_key(name);
-        };
         let Some(present) = users.find(name.as_bytes()) else {
-            return false;
+            return Vec::new();
+        };
+        let mut words = match self.users.get(name) {
+            Some(rules) => Vec::from_iter(rules.iter().map(String::as_str)),
+            None => UNRESTRICTED.to_vec(),
         };
         let password = self.given_password().filter(|_| name == DEFAULT);
         let password = password.map(|password| format!(">{password}"));
-        let mut words = Vec::from_iter(rules.iter().map(String::as_str));
         words.extend(password.iter().flat_map(|rule| ["resetpass", rule]));
         let hash = |hex: &str| {
             let same = present.passwords.iter().find(|secret| secret.is_of(hex));
             same.cloned().unwrap_or_else(|| Secret::quick(hex, [0; 16]))
         };
         let mut declared = User::new(name);
-        let is_valid = declared.apply(&words, &hash).is_ok();
-        declared.deny(&self.denied_commands);
-        let mut present = User::clone(present);
-        for user in [&mut declared, &mut present] {
-            user.passwords.sort_by_key(Secret::to_string);
+        if declared.apply(&words, &hash).is_err() {
+            return Vec::new();
         }
-        is_valid && declared.describe() == present.describe()
+        declared.deny(&self.denied_commands);
+        let declared = declared.describe();
+        let present = present.describe();
+        let agrees = |part: &UserPart| part.digest(&declared) == part.digest(&present);
+        UserPart::ALL.into_iter().filter(agrees).collect()
+    }
+
+    /// What agrees with the options after this start, and is not on record as such.
+    fn in_force(&self, history: &History, before: &ClusterView, now: &ClusterView) -> Vec<InForce> {
+        let origins = &now.declarations.users;
+        let mut found = Vec::new();
+        for (name, line) in &now.access.users {
+            let is_configured = |part| origins.is_configured(name, part);
+            if UserPart::ALL.into_iter().all(is_configured) {
+                continue;
+            }
+            let mut digests = BTreeMap::new();
+            // `rename-command` is an option too, so its denials leave the rules configured.
+            let old_origins = &before.declarations.users;
+            if old_origins.is_configured(name, UserPart::Rules)
+                && let Some(old) = before.access.users.get(name)
+            {
+                let mut denied = User::read(name, old);
+                denied.deny(&self.denied_commands);
+                digests.insert(UserPart::Rules, UserPart::Rules.digest(&denied.describe()));
+            }
+            if !self.lacks_user(name) {
+                let parts = self.parts_in_force(name, now).into_iter();
+                digests.extend(parts.map(|part| (part, part.digest(line))));
+            }
+            digests.retain(|part, _| !is_configured(*part));
+            found.extend(digests.into_iter().map(|(part, digest)| InForce::Part {
+                name: name.clone(),
+                part,
+                digest,
+            }));
+        }
+        let deletions = history.changes().filter_map(|(option, change)| {
+            let name = option.strip_prefix(USER_PREFIX)?;
+            let is_new = change != Change::Known && self.lacks_user(name);
+            is_new.then(|| InForce::Deletion(name.to_owned()))
+        });
+        found.extend(deletions);
+        found
     }
 
     /// The users to change, each with its rules.
@@ -274,7 +288,8 @@ impl ClusterSetup {
             let rules = changes.entry(DEFAULT.to_owned()).or_default();
             // A deleted line such as `user default off` must not keep the password from working.
             if edits.users.contains(DEFAULT) && !self.users.contains_key(DEFAULT) {
-                rules.extend(["reset", "on", "~*", "&*", "+@all"].map(str::to_owned));
+                rules.push("reset".to_owned());
+                rules.extend(UNRESTRICTED.map(str::to_owned));
             }
             rules.extend(["resetpass".to_owned(), rule]);
         }
@@ -316,14 +331,13 @@ impl ClusterSetup {
             };
             change(handle, &format!("set up the user {name}"), errand).await?;
         }
-        let is_deleted = |name: &&String| *name != DEFAULT && !self.users.contains_key(*name);
-        for name in edits.users.iter().filter(is_deleted) {
+        for name in edits.users.iter().filter(|name| self.lacks_user(name)) {
             let names = vec![name.clone().into()];
             let what = format!("delete the user {name}");
             change(handle, &what, Errand::DeleteUsers { names }).await?;
             tracing::info!(target: "mds_audit", name, "user deleted: no file declares it any more");
         }
-        self.remark_states(history, &view, handle).await;
+        history.in_force = self.in_force(history, &view, &handle.view());
         let mut warnings = Vec::new();
         let is_missing =
             |name| !view.access.users.contains_key(name) && !changes.contains_key(name);
@@ -388,7 +402,7 @@ mod tests {
         let changes = with(Some("new")).user_changes(&view, &line_deleted, false);
         assert_eq!(
             changes[DEFAULT].join(" "),
-            "reset on ~* &* +@all resetpass >new"
+            "reset on nopass ~* &* +@all resetpass >new"
         );
     }
 }
