@@ -122,8 +122,8 @@ impl<'a> TransactionWriter<'a> {
         Ok(())
     }
 
-    /// Redis 6 would fail at the `RESTORE` of a stream, and run the rest as if nothing were missing.
-    /// A command that it does not know makes it drop the transaction instead.
+    /// Redis 6 would fail at the `RESTORE` of a stream, and run the rest as if nothing were
+    /// missing. A command that it does not know makes it drop the transaction instead.
     pub(super) fn keep_streams_from_redis_6(&mut self) -> Result<()> {
         if !self.has_whole_stream {
             return Ok(());
