@@ -8,7 +8,7 @@ use ureq::http::{Method, StatusCode};
 use crate::client::{Call, Client};
 use crate::output::{self, Failure, good_or_bad};
 
-pub(crate) fn ask(client: &Client, body: &RingChangeBody) -> Result<Plan, Failure> {
+fn ask(client: &Client, body: &RingChangeBody) -> Result<Plan, Failure> {
     let call = Call::new(Method::POST, "/v1/plan").json(body);
     let reply = client.call(&call).map_err(Failure::unavailable)?;
     if reply.status == StatusCode::NOT_FOUND {

@@ -7,10 +7,8 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use mds_http::bodies::{
-    NodesValue, QuorumValue, ReplicasValue, RingBody, RingChangeBody, TransitionBody,
-};
-use mds_types::{ClusterConfig, Replication};
+use mds_http::bodies::{NodesValue, QuorumValue, ReplicasValue, RingChangeBody, TransitionBody};
+use mds_types::Replication;
 
 use super::NodeArgs;
 use crate::client::{
@@ -256,7 +254,7 @@ fn weight_of(text: &str) -> Result<(String, u32), String> {
 /// Runs `plan`.
 pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
     let client = args.ask.node.client()?;
-    let mut body = args.allow.added_to(RingChangeBody {
+    let body = args.allow.added_to(RingChangeBody {
         join: args.join.clone(),
         leave: args.leave.clone(),
         remove: args.remove.clone(),
@@ -270,9 +268,6 @@ pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
         allow_inconsistent: args.allow_inconsistent,
         ..asking("change")
     });
-    if body.n.is_none() && !body.join.is_empty() {
-        body.n = grown_n(&client, &body)?;
-    }
     if args.apply.is_some() {
         return run(body, &args.ask);
     }
@@ -287,39 +282,11 @@ pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
 /// Runs `join`.
 pub fn join(args: &JoinArgs) -> Result<(), Failure> {
     let client = args.joining.short.ask.node.client()?;
-    let n = match &args.n {
-        Some(n) => Some(n.clone()),
-        None => {
-            let join = RingChangeBody {
-                nodes: args.joining.nodes.clone(),
-                ..asking("join")
-            };
-            grown_n(&client, &join)?
-        }
-    };
-    of_nodes("join", &args.joining, n)?;
+    of_nodes("join", &args.joining, args.n.clone())?;
     if !args.joining.short.dry_run {
         super::status::note_too_few_replicas(&client);
     }
     Ok(())
-}
-
-/// The usual N, if the ring has been too small for it until this change.
-fn grown_n(client: &Client, change: &RingChangeBody) -> Result<Option<ReplicasValue>, Failure> {
-    let usual = ClusterConfig::default().replicas;
-    let ring: RingBody = client.get("/v1/ring")?;
-    let holders = ring.members.iter().filter(|member| member.weight > 0);
-    let before = holders.count();
-    if ring.n >= usual || before >= usual.into() || !ring.regions.is_empty() {
-        return Ok(None);
-    }
-    let joining = change.nodes.len() + change.join.len();
-    // Only a plan knows zones and weights. It fails for a node that is about to become a member.
-    let after = crate::plan::ask(client, change).map_or(before + joining, |plan| {
-        let holders = plan.nodes.iter().filter(|node| node.weight > Some(0));
-        holders.count()
-    });
-    Ok((after >= usual.into()).then_some(usual.into()))
 }
 
 /// Runs `leave`.

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Body;
+use mds_cluster::membership::grown_quorums;
 use mds_cluster::state::{PlannedChange, Quorums, RingChange};
 use mds_cluster::{ClusterView, MemberStage, RingRequest};
 use mds_health::zone_label;
-use mds_types::{NodeId, Quorum, Replication, TopologyVersion};
+use mds_types::{NodeId, Quorum, Replication, Ring, TopologyVersion};
 
 use super::admin;
 use super::bodies::{NodesValue, RingChangeBody, ZONE_PREFIX};
@@ -21,8 +22,40 @@ pub(super) async fn read(body: Body) -> Result<RingChangeBody, Refusal> {
         .map_err(|error| bad_request(format!("the body is not a valid ring change: {error}")))
 }
 
-/// What is asked for, with nodes by id.
+/// What is asked for, with nodes by id, and with the N of a grown ring unless it names one.
 pub(super) fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<RingRequest, String> {
+    let request = literal_change(view, asked)?;
+    let Some(mut planned) = request.planned().filter(|_| asked.n.is_none()) else {
+        return Ok(request);
+    };
+    let Ring { topology, config } = latest_ring(view);
+    let Some(grown) = grown_quorums(topology, config, &view.members, &planned.change) else {
+        return Ok(request);
+    };
+    let with_n = RingChangeBody {
+        n: Some(grown.replicas.into()),
+        ..asked.clone()
+    };
+    planned.change.quorums = Some(quorums(view, &with_n)?);
+    Ok(match request {
+        RingRequest::Planned(_) => RingRequest::Planned(planned),
+        _ => RingRequest::Change(planned.change),
+    })
+}
+
+/// The ring that a new change starts from, because it waits for the one in progress.
+fn latest_ring(view: &ClusterView) -> &Ring {
+    view.rings.next.as_ref().unwrap_or(&view.rings.current)
+}
+
+/// Whether a request adds nodes, and all of them are on the ring or on their way there.
+pub(super) fn has_joined(view: &ClusterView, request: &RingRequest) -> bool {
+    let joiners = request.planned().unwrap_or_default().change.join;
+    let topology = &latest_ring(view).topology;
+    !joiners.is_empty() && joiners.iter().all(|node| topology.member(*node).is_some())
+}
+
+fn literal_change(view: &ClusterView, asked: &RingChangeBody) -> Result<RingRequest, String> {
     check_fields(asked)?;
     let nodes = |stage| -> Result<BTreeSet<NodeId>, String> {
         if asked.nodes.is_empty() {

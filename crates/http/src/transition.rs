@@ -40,6 +40,12 @@ pub(super) async fn ask(State(app): Shared, body: Body) -> Handled {
         Err(_) if is_repeated && !matches!(&*asked.action, "abort" | "exclude") => {
             return Ok(reply::ok(&self::body(&app, &view, &view.transition)));
         }
+        // The first request may have raised N, so Raft would take this one for another change.
+        Ok((_, change))
+            if is_repeated && asked.n.is_none() && ring_request::has_joined(&view, &change) =>
+        {
+            return Ok(reply::ok(&self::body(&app, &view, &view.transition)));
+        }
         request => request?,
     };
     let planned = change.planned();

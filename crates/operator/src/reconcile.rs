@@ -466,7 +466,7 @@ impl<D: Database> Context<D> {
                 let Some(cluster) = &seen.observed.cluster else {
                     return Ok(Err("no node responds".to_owned()));
                 };
-                let mut body = change_body(change);
+                let mut body = change_body(change, &cluster.quorums);
                 // An abort or exclusion is about the change under way, and is named by it.
                 if !matches!(change, Change::Abort | Change::Exclude(_)) {
                     body["request"] = json!(decide::request_id(cluster, change));
@@ -744,9 +744,13 @@ fn wanted(store: &MyDataStore) -> Wanted {
     }
 }
 
-fn change_body(change: &Change) -> Value {
+fn change_body(change: &Change, present: &Quorums) -> Value {
     match change {
-        Change::Join(nodes) => json!({"action": "join", "nodes": nodes}),
+        // Without an N, the third node would raise it, whatever the resource says.
+        Change::Join(nodes) => {
+            let [n, r, w] = present.values();
+            json!({"action": "join", "nodes": nodes, "n": n, "r": r, "w": w})
+        }
         Change::Leave(nodes) => json!({"action": "leave", "nodes": nodes}),
         Change::Replace { dead, with } => {
             // Nodes of 0.6.0 take only a string.

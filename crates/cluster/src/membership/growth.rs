@@ -7,15 +7,15 @@
 //! 2. No change begins while another member is down, because it would block the change, and the
 //!    change would block the administrator's `replace`. For the same reason, the join of a node
 //!    under the name of a member is aborted if that member turns out to be down.
-//! 3. With wanted quorums, a ring of one node grows to three in one change, which also raises N. A
-//!    second node alone stores no data: a quorum of two replicas needs both, so it would only add
-//!    a way to fail.
+//! 3. The change that brings a ring to three nodes also [raises N](grown_quorums). With wanted
+//!    quorums, a ring of one node grows to three in one change. A second node alone then stores no
+//!    data: a quorum of two replicas needs both, so it would only add a way to fail.
 //! 4. N is never lowered, and stays when a ring of three nodes or more grows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_raft::state::{ClusterState, Command, Quorums, Response, RingChange, Transition};
-use mds_types::{NodeId, RequestId, planted};
+use mds_types::{ClusterConfig, NodeId, RequestId, Topology, planted};
 
 use super::liveness::successor;
 use crate::gossip::Peer;
@@ -30,7 +30,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) gone: &'a BTreeSet<NodeId>,
     /// No further joiner has come for a while.
     pub(crate) joiners_settled: bool,
-    /// N, R and W for a ring that grows from fewer nodes than this N. `None`: they stay.
+    /// N, R and W that a smaller ring waits for. `None`: each node joins when it comes.
     pub(crate) wanted: Option<&'a Quorums>,
     /// A fresh ID, in case a ring change begins.
     pub(crate) request: RequestId,
@@ -205,27 +205,59 @@ pub(crate) fn first_ring_lacks_replicas(
         && state.topology.members.len() >= wanted.replicas.into()
 }
 
-/// The change, with the wanted quorums if it makes the ring large enough for them.
+/// N, R and W for a change that names none. They are the usual ones if its joiners make the ring
+/// large enough for them. `None`: they stay.
+pub fn grown_quorums(
+    topology: &Topology,
+    config: &ClusterConfig,
+    members: &BTreeMap<NodeId, MemberView>,
+    change: &RingChange,
+) -> Option<Quorums> {
+    let usual = ClusterConfig::default().quorums();
+    let needed = usize::from(usual.replicas);
+    let has_grown = !change.join.is_empty()
+        && holders_after(topology, members, &RingChange::default()) < needed
+        && holders_after(topology, members, change) >= needed;
+    (has_grown && has_fewer_replicas(config, &usual)).then_some(usual)
+}
+
+/// Only the user changes an N that names regions.
+fn has_fewer_replicas(config: &ClusterConfig, than: &Quorums) -> bool {
+    config.replicas < than.replicas && config.regions.is_empty()
+}
+
+/// The number of nodes that store data after a change.
+fn holders_after(
+    topology: &Topology,
+    members: &BTreeMap<NodeId, MemberView>,
+    change: &RingChange,
+) -> usize {
+    let asked = |node: &NodeId| Some((*node, members.get(node)?.info.weight));
+    let mut weights = BTreeMap::from_iter(change.join.iter().filter_map(asked));
+    weights.extend(topology.members.iter().map(|it| (it.node, it.weight)));
+    weights.extend(&change.reweigh);
+    weights.retain(|node, _| !change.leave.contains(node) && !change.remove_dead.contains(node));
+    weights.values().filter(|weight| **weight > 0).count()
+}
+
+/// The change, with more replicas if it makes the ring large enough for them.
 fn with_quorums(facts: &Facts<'_>, mut change: RingChange) -> Result<RingChange, String> {
     let state = facts.state;
-    let Some((wanted, config)) = facts.wanted.zip(state.config.as_ref()) else {
+    let Some(config) = &state.config else {
+        return Ok(change);
+    };
+    change.quorums = grown_quorums(&state.topology, config, &state.members, &change);
+    let Some(wanted) = facts.wanted.filter(|it| has_fewer_replicas(config, it)) else {
         return Ok(change);
     };
     let needed = usize::from(wanted.replicas);
-    let ring = state.topology.members.iter();
-    let holders = Vec::from_iter(ring.filter(|member| member.weight > 0));
-    let is_small = holders.len() < needed || first_ring_lacks_replicas(state, facts.me, wanted);
-    if !is_small || config.replicas >= wanted.replicas || !config.regions.is_empty() {
+    let holders = |change: &RingChange| holders_after(&state.topology, &state.members, change);
+    let is_small = holders(&RingChange::default()) < needed
+        || first_ring_lacks_replicas(state, facts.me, wanted);
+    if !is_small {
         return Ok(change);
     }
-    let staying = holders.iter();
-    let staying = staying.filter(|member| !change.remove_dead.contains(&member.node));
-    let joining = change
-        .join
-        .iter()
-        .filter_map(|node| state.members.get(node));
-    let joining = joining.filter(|member| member.info.weight > 0);
-    if staying.count() + joining.count() >= needed {
+    if holders(&change) >= needed {
         change.quorums = Some(wanted.clone());
     } else if change.remove_dead.is_empty() && !change.join.is_empty() {
         return Err("the cluster needs a third node to keep three copies".to_owned());

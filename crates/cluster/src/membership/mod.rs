@@ -3,10 +3,12 @@
 //! Everything here is a pure step. Time, the answers of other hosts and the replicated state are
 //! arguments, so the node and the simulator run the same decisions.
 //!
-//! | Setting | Founding | Growth is requested by | N |
+//! | Setting | Founding | Growth is requested by | A second node |
 //! |---|---|---|---|
-//! | `start --join` | [`Admission`] | each node that is not on the ring yet | rises to 3 |
-//! | `ring_mode = "auto"` | `init` | the Raft leader | stays |
+//! | `start --join` | [`Admission`] | each node that is not on the ring yet | waits for a third |
+//! | `ring_mode = "auto"` | `init` | the Raft leader | joins |
+//!
+//! With the third node [N rises to 3](grown_quorums), also in the change of an administrator.
 //!
 //! | Module | Decides |
 //! |---|---|
@@ -24,5 +26,6 @@ mod introduction;
 pub(crate) mod liveness;
 
 pub use self::admission::{Admission, Founding, Probation, Step, Wait, Wanted};
+pub use self::growth::grown_quorums;
 pub use self::hosts::{HostAnswer, HostReply, Rival, StartRefusal, check_start};
 pub use self::introduction::{Introduction, Objection, Relation};

@@ -438,3 +438,54 @@ fn a_finished_replacement_can_be_repeated_although_its_node_is_gone() {
     }
     assert_eq!(served.database.ring_asked(), []);
 }
+
+/// A ring with one replica on the first of three members. The others wait.
+fn ring_of_one() -> mds_cluster::ClusterView {
+    let mut view = super::fake::three_members();
+    view.level = mds_types::FeatureLevel::KNOWN;
+    let config = view.config.take().unwrap();
+    view.config = Some(config.with_quorums(Quorums::of(1, 1, 1)));
+    let topology = std::sync::Arc::make_mut(&mut view.topology);
+    topology.members.retain(|member| member.node == NodeId(1));
+    topology.members[0].weight = 100;
+    for (node, member) in &mut view.members {
+        member.info.weight = 100;
+        if *node != NodeId(1) {
+            member.stage = mds_cluster::MemberStage::Waiting;
+        }
+    }
+    let rings = std::sync::Arc::make_mut(&mut view.rings);
+    rings.current.topology = view.topology.clone();
+    rings.current.config = view.config.clone().unwrap();
+    view
+}
+
+#[test]
+fn the_third_node_raises_n_unless_the_request_names_one() {
+    let served = Served::new();
+    served.database.set_view(ring_of_one());
+    let both = json!(["node-2", "node-3"]);
+    for (mut body, quorums) in [
+        (json!({"action": "join", "nodes": ["node-2"]}), None),
+        (json!({"action": "join", "nodes": both}), Some((3, 2, 2))),
+        (
+            json!({"action": "join", "nodes": both, "n": 1}),
+            Some((1, 1, 1)),
+        ),
+        (
+            json!({"action": "change", "join": both, "r": 1}),
+            Some((3, 1, 3)),
+        ),
+        (
+            json!({"action": "change", "join": both, "weights": {"node-3": 0}}),
+            None,
+        ),
+    ] {
+        body["request"] = "1".into();
+        let answer = served.call("POST", "/v1/transition", &[], body.to_string().as_bytes());
+        assert_eq!(answer.status, 200, "{body}");
+        let planned = served.database.ring_asked().pop().unwrap().1.planned();
+        let expected = quorums.map(|(n, r, w)| Quorums::of(n, r, w));
+        assert_eq!(planned.unwrap().change.quorums, expected, "{body}");
+    }
+}

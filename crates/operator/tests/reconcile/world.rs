@@ -570,6 +570,7 @@ impl Ring {
         let lacks_region = self.members.values().any(|it| it.region.is_empty());
         let all_are = |stage| nodes.iter().all(|node| stage_of(node) == Some(stage));
         match body["action"].as_str().unwrap() {
+            "join" if body["n"].is_null() => return Err("this join could raise N".to_owned()),
             "join" if all_are("waiting") => self.begin("join".to_owned(), nodes, BTreeSet::new()),
             "leave" if all_are("active") => self.begin("leave".to_owned(), BTreeSet::new(), nodes),
             "replace" if all_are("active") => {

@@ -271,6 +271,15 @@ impl World {
         let known = &view.transition.requests;
         let is_over = |wish: &Wish| known.iter().any(|(request, _)| *request == wish.request);
         self.administrator.wishes.retain(|wish| !is_over(wish));
+        // With the third node, the leader has raised N by itself.
+        let present = view.config.as_ref().map(|config| config.quorums());
+        let has_grown = |wish: &Wish| match &wish.act {
+            RingAct::Grow { quorums } => Some(quorums) == present.as_ref(),
+            _ => false,
+        };
+        if self.administrator.is_auto {
+            self.administrator.wishes.retain(|wish| !has_grown(wish));
+        }
         if !self.administrator.is_auto && (self.replace_lost(view) || self.remove_lost(view)) {
             return;
         }
@@ -354,7 +363,7 @@ impl World {
                 let nodes = BTreeSet::from([joiner]);
                 Some(RingRequest::Join { nodes })
             }
-            // The leader lets the newcomers join, and the administrator then changes N.
+            // The leader lets the newcomers join, and the administrator then corrects N.
             RingAct::Grow { ref quorums } if self.administrator.is_auto => {
                 let is_on_ring = |node| id(node).and_then(|id| view.topology.member(id)).is_some();
                 let have_joined = (self.founders..self.machines.len()).all(is_on_ring);

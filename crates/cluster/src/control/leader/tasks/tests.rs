@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use mds_raft::state::{Command, Response, RingChange};
+use mds_raft::state::{Command, Quorums, Response, RingChange};
 use mds_types::{ClusterConfig, ClusterId, IncarnationId, MemberInfo, RingStage};
 
 use super::*;
@@ -37,10 +37,14 @@ fn new_member(node: u64) -> NewMember {
 }
 
 fn world(members: u64, voters: u64) -> World {
+    world_with(members, voters, ClusterConfig::default())
+}
+
+fn world_with(members: u64, voters: u64, config: ClusterConfig) -> World {
     let mut state = ClusterState::default();
     let born = Command::Born {
         cluster: OURS,
-        config: ClusterConfig::default(),
+        config,
         members: (1..=members).map(new_member).collect(),
     };
     assert_eq!(state.apply(&born), Response::Done);
@@ -278,6 +282,33 @@ fn wait_at(world: &mut World, node: u64, addr: &str) {
 fn settle_at(world: &mut World, node: u64, addr: &str) {
     let member = world.state.members.get_mut(&NodeId(node));
     member.expect("a member").info.peer_addr = addr.to_owned();
+}
+
+#[test]
+fn only_the_automatic_join_of_a_third_node_raises_n() {
+    let usual = Some(Quorums::of(3, 2, 2));
+    for (before, after, quorums) in [
+        (1, 2, None),
+        (1, 3, usual.clone()),
+        (2, 3, usual),
+        (3, 4, None),
+    ] {
+        let config = ClusterConfig::default().with_quorums(Quorums::of(1, 1, 1));
+        let mut world = world_with(before, 1, config);
+        world.mode = RingMode::Auto {
+            remove_after_ms: None,
+        };
+        for node in before + 1..=after {
+            wait_at(&mut world, node, &format!("host-{node}:1"));
+        }
+        // No learner can get a vote first.
+        world.caught_up = nodes([1]);
+        acknowledge(&mut world, 0);
+        let Some(Propose(Command::BeginTransition { change, .. })) = decide(&world, false) else {
+            panic!("no change from {before} to {after} nodes");
+        };
+        assert_eq!(change.quorums, quorums, "from {before} to {after} nodes");
+    }
 }
 
 #[test]
