@@ -189,7 +189,7 @@ class Soak:
 
     def prepare(self) -> None:
         self.await_health()
-        self.nodes[0].cli("database", "1", "--bytes-max", str(CACHE_BYTES))
+        self.nodes[0].cli("database", "1", "--bytes-max", str(CACHE_BYTES), "--policy", "allkeys-lru")
         with contextlib.ExitStack() as stack:
             self.load.fill(*self.clients(self.nodes[0], stack))
 

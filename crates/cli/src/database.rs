@@ -4,7 +4,7 @@ use std::io::{IsTerminal, stdin, stdout};
 use std::time::Duration;
 
 use clap::Args;
-use mds_http::bounds::{DatabaseBody, DatabasesBody};
+use mds_http::bounds::{ChangedLimitBody, DatabaseBody, DatabasesBody, POLICIES};
 use mds_types::EvictionPolicy;
 use serde::Serialize;
 use ureq::http::Method;
@@ -28,8 +28,8 @@ pub struct DatabaseArgs {
     bytes_max: Option<u64>,
     /// With volatile-lru, only keys with a TTL count against the limit and are evicted; with
     /// allkeys-lru, all keys; with noeviction, writes that add data get OOM and nothing is evicted
-    /// [default: the database's policy; if it has none, allkeys-lru in a script, and an error at a
-    /// terminal]
+    /// [default: the database's policy; a new limit needs one, except that a script gets
+    /// allkeys-lru for an empty database]
     #[arg(long, requires = "bytes_max", conflicts_with = "unbounded", value_parser = policy)]
     policy: Option<EvictionPolicy>,
     /// Remove the size limit, so that the database keeps all keys
@@ -61,10 +61,11 @@ struct Row {
     #[serde(flatten)]
     limit: DatabaseBody,
     keys: Option<u64>,
+    /// What counts against its limit, or would.
     bytes: Option<u64>,
 }
 
-/// Refuses to choose a policy for a person, who may mean a cap. Scripts rely on `allkeys-lru`.
+/// Refuses to choose a policy for a person, who may mean a cap. For a script, the node decides.
 fn require_limit(client: &Client, number: u8) -> Result<(), Failure> {
     let limits = client.get::<DatabasesBody>("/v1/databases")?.databases;
     let is_limited = |limit: &DatabaseBody| limit.database == number && limit.bytes_max.is_some();
@@ -72,8 +73,7 @@ fn require_limit(client: &Client, number: u8) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "say what database {number} does above the limit: --policy noeviction refuses writes, \
-         --policy volatile-lru deletes keys with a TTL, and --policy allkeys-lru deletes any keys"
+        "say with --policy what database {number} does above the limit: {POLICIES}"
     )))
 }
 
@@ -90,7 +90,11 @@ pub fn database(args: &DatabaseArgs) -> Result<(), Failure> {
                 require_limit(&client, number)?;
             }
             let call = Call::new(Method::PUT, format!("/v1/databases/{number}"));
-            vec![client.call(&call.json(&wanted))?.success()?.json()?]
+            let changed: ChangedLimitBody = client.call(&call.json(&wanted))?.success()?.json()?;
+            if let Some(warning) = changed.warning {
+                output::warn(warning);
+            }
+            vec![changed.limit]
         }
         _ => client.get::<DatabasesBody>("/v1/databases")?.databases,
     };
@@ -104,7 +108,7 @@ pub fn database(args: &DatabaseArgs) -> Result<(), Failure> {
         Row {
             limit,
             keys: counted.map(|it| it.totals.keys),
-            bytes: counted.map(|it| it.totals.bytes),
+            bytes: counted.and_then(|it| it.totals.bytes_under(limit.policy)),
         }
     });
     let rows: Vec<Row> = rows.collect();
@@ -124,10 +128,14 @@ pub fn database(args: &DatabaseArgs) -> Result<(), Failure> {
             Some(bytes) => (mds_units::size_text(bytes), "least recently used"),
             None => ("none".to_owned(), "nothing"),
         };
+        let mut size = bytes.map_or("?".to_owned(), mds_units::size_text);
+        if limit.policy == Some(EvictionPolicy::Volatile) {
+            size += " expiring";
+        }
         table.add_row([
             limit.database.to_string(),
             keys.map_or("?".to_owned(), |keys| keys.to_string()),
-            bytes.map_or("?".to_owned(), mds_units::size_text),
+            size,
             bound,
             evicts.to_owned(),
         ]);

@@ -6,17 +6,24 @@ use axum::response::Response;
 use bytes::Bytes;
 use mds_cluster::RingRequest;
 use mds_cluster::state::{DefaultKeyspace, levels};
+use mds_commands::Reply;
+use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_node::front::Errand;
 use mds_types::EvictionPolicy;
 use mds_types::RequestId;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::{DATABASE_COUNT, prefix};
+use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
 use super::reply::{Handled, Refusal};
-use super::{Keyspace, Shared, load, reply};
+use super::{App, Keyspace, Shared, load, reply, scan};
 
 /// The smallest bound. Whoever says less has forgotten the unit, or means "none" by zero.
 pub const BOUND_BYTES_MIN: u64 = 100_000;
+
+/// What each policy does, for a user who has named none.
+pub const POLICIES: &str = "noeviction refuses writes, volatile-lru deletes keys with a TTL, and \
+                            allkeys-lru deletes any keys";
 
 /// One database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,6 +35,17 @@ pub struct DatabaseBody {
     /// The keys that it evicts. Absent without a limit, and in the answers of older nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<EvictionPolicy>,
+}
+
+/// The answer to a change of a limit.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ChangedLimitBody {
+    /// The database as it is now.
+    #[serde(flatten)]
+    pub limit: DatabaseBody,
+    /// Present if the node has chosen a policy that evicts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// All databases.
@@ -46,7 +64,7 @@ struct Wanted {
     /// It has to be said, also if it is null.
     #[serde(deserialize_with = "Option::deserialize")]
     bytes_max: Option<u64>,
-    /// Without it, an existing limit keeps its policy.
+    /// Without it, an existing limit keeps its policy, and an empty database becomes a cache.
     policy: Option<EvictionPolicy>,
 }
 
@@ -108,6 +126,11 @@ pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: By
             "a policy needs a limit, but bytes_max is null",
         ));
     }
+    let has_limit = app.database.view().limit_or_cap_of(database).is_some();
+    let becomes_cache = bytes_max.is_some() && policy.is_none() && !has_limit;
+    if becomes_cache {
+        check_empty(&app, database).await?;
+    }
     let errand = Errand::SetBound {
         database,
         bytes_max,
@@ -117,9 +140,51 @@ pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: By
     done.map_err(|error| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     let kept = app.database.view().limit_or_cap_of(database);
     let kept = kept.map_or(EvictionPolicy::AllKeys, |(_, policy)| policy);
-    Ok(reply::ok(&DatabaseBody {
+    let limit = DatabaseBody {
         database,
         bytes_max,
         policy: bytes_max.map(|_| policy.unwrap_or(kept)),
-    }))
+    };
+    let warning = (becomes_cache && kept == EvictionPolicy::AllKeys).then(|| {
+        format!(
+            "no policy was given, so database {database} is now a cache: above the limit, keys \
+             will be evicted, also those without a TTL. Of the policies, {POLICIES}"
+        )
+    });
+    Ok(reply::ok(&ChangedLimitBody { limit, warning }))
+}
+
+/// Refuses to choose a policy for keys that were stored to stay.
+async fn check_empty(app: &App, database: u8) -> Result<(), Refusal> {
+    let (status, why) = match key_count(app, database).await {
+        Ok(0) => return Ok(()),
+        Ok(_) => (StatusCode::CONFLICT, "it has keys".to_owned()),
+        Err(refusal) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("its keys cannot be counted ({})", refusal.body.error),
+        ),
+    };
+    let message = format!(
+        "the limit of database {database} needs a policy, because {why}. Give --policy (over HTTP, \
+         `policy`): {POLICIES}"
+    );
+    Err(Refusal::new(status, message))
+}
+
+async fn key_count(app: &App, database: u8) -> Result<u64, Refusal> {
+    let options = RequestOptions::default;
+    if let Outcome::Updated {
+        reply: Reply::Integer(count),
+        ..
+    } = app.ask(Op::Size { database }, options()).await?
+    {
+        return Ok(count.unsigned_abs());
+    }
+    // The sequencer does not know the number yet.
+    let prefix = Bytes::copy_from_slice(&prefix(database));
+    let partition = partition_of(&prefix, scan::partition_count(app)?);
+    match app.ask(Op::Count { partition, prefix }, options()).await? {
+        Outcome::Count(census) => Ok(census.keys),
+        _ => Err(reply::wrong_outcome()),
+    }
 }

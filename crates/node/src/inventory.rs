@@ -27,6 +27,11 @@ pub struct Totals {
     pub keys: u64,
     /// Their records, the pages of long collections, and search indexes.
     pub bytes: u64,
+    /// What they count against a size limit. A long collection counts with its elements instead of
+    /// its pages, which may be packed, or hold garbage.
+    pub cache_bytes: u64,
+    /// The part of `cache_bytes` that belongs to keys with a TTL.
+    pub volatile_bytes: u64,
     /// Tombstones, and expired and flushed records, which wait for garbage collection.
     pub tombstones: u64,
     /// The size of these.
@@ -75,6 +80,8 @@ impl Inventory {
         let totals_of = |usage: Usage| Totals {
             keys: usage.census.keys,
             bytes: usage.live_bytes,
+            cache_bytes: usage.cache_bytes,
+            volatile_bytes: usage.volatile_bytes,
             tombstones: usage.dead_records,
             tombstone_bytes: usage.dead_bytes,
         };

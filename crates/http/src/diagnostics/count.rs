@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use mds_node::inventory::Totals;
 use mds_runtime::{Count, Recount};
+use mds_types::EvictionPolicy;
 use serde::{Deserialize, Serialize};
 
 use super::Member;
@@ -70,6 +71,12 @@ pub struct TotalsBody {
     pub keys: u64,
     /// Their records, including the pages of long collections.
     pub bytes: u64,
+    /// What they count against a size limit. Zero in the answers of older nodes.
+    #[serde(default)]
+    pub cache_bytes: u64,
+    /// The part of `cache_bytes` that belongs to keys with a TTL.
+    #[serde(default)]
+    pub volatile_bytes: u64,
     /// Tombstones and expired records, which wait for garbage collection.
     pub tombstones: u64,
     /// The size of these.
@@ -77,10 +84,23 @@ pub struct TotalsBody {
 }
 
 impl TotalsBody {
+    /// The size that a limit with this policy is compared with. None if an older node has counted.
+    pub fn bytes_under(&self, policy: Option<EvictionPolicy>) -> Option<u64> {
+        if self.keys > 0 && self.cache_bytes == 0 {
+            return None;
+        }
+        Some(match policy {
+            Some(EvictionPolicy::Volatile) => self.volatile_bytes,
+            _ => self.cache_bytes,
+        })
+    }
+
     pub(super) fn of(totals: &Totals) -> TotalsBody {
         TotalsBody {
             keys: totals.keys,
             bytes: totals.bytes,
+            cache_bytes: totals.cache_bytes,
+            volatile_bytes: totals.volatile_bytes,
             tombstones: totals.tombstones,
             tombstone_bytes: totals.tombstone_bytes,
         }
@@ -89,6 +109,8 @@ impl TotalsBody {
     pub(super) fn add(&mut self, other: &TotalsBody) {
         self.keys = self.keys.saturating_add(other.keys);
         self.bytes = self.bytes.saturating_add(other.bytes);
+        self.cache_bytes = self.cache_bytes.saturating_add(other.cache_bytes);
+        self.volatile_bytes = self.volatile_bytes.saturating_add(other.volatile_bytes);
         self.tombstones = self.tombstones.saturating_add(other.tombstones);
         self.tombstone_bytes = self.tombstone_bytes.saturating_add(other.tombstone_bytes);
     }

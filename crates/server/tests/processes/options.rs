@@ -2,6 +2,7 @@
 
 use std::process::{Command, Stdio};
 
+use mds_testkit::client::Client;
 use mds_testkit::process::Process;
 
 use crate::cluster::lab::{Lab, mydatastore, program};
@@ -124,6 +125,90 @@ fn a_person_has_to_choose_the_policy_of_a_new_limit() {
     lab.stop();
 }
 
+/// A client of the single-Redis port of a lab's first node.
+fn in_database(lab: &Lab, database: &str) -> Client {
+    let mut client = Client::connect(lab.resp_port(1) - 1_000).unwrap();
+    client.call(&["SELECT", database]).unwrap();
+    client
+}
+
+#[test]
+fn a_script_gets_a_policy_only_for_an_empty_database() {
+    let lab = Lab::start_with("script-policy", &["--nodes", "1"]);
+    lab.wait_writable(1);
+    let mut client = in_database(&lab, "3");
+    assert_eq!(client.call(&["SET", "job", "1"]).unwrap(), "+OK");
+    let limit = |database| {
+        let output = lab.client(&[1], &["database", database, "--bytes-max", "1MB"]);
+        let said = String::from_utf8(output.stderr).unwrap();
+        (output.status.code(), said)
+    };
+    let (code, said) = limit("3");
+    assert_eq!(code, Some(2), "{said}");
+    for policy in ["noeviction", "volatile-lru", "allkeys-lru"] {
+        assert!(said.contains(policy), "{said}");
+    }
+    let put = |body: &str| lab.http(1, "PUT", "/v1/databases/3", body.as_bytes());
+    assert_eq!(put(r#"{"bytes_max": 1000000}"#).0, 409);
+    let maxmemory = client.call(&["CONFIG", "GET", "maxmemory"]);
+    assert_eq!(maxmemory.unwrap(), "maxmemory 0");
+    for body in [
+        r#"{"bytes_max": 1000000, "policy": "allkeys-lru"}"#,
+        r#"{"bytes_max": 2000000}"#,
+    ] {
+        let (status, answer) = put(body);
+        assert!(status == 200 && !answer.contains("warning"), "{answer}");
+    }
+    let (code, said) = limit("4");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("keys will be evicted"), "{said}");
+    lab.stop();
+}
+
+#[test]
+fn the_size_beside_a_limit_is_what_counts_against_it() {
+    let lab = Lab::start_with("counted", &["--nodes", "1"]);
+    lab.wait_writable(1);
+    let mut client = in_database(&lab, "3");
+    // The pages of a stream do not repeat the names of its fields.
+    let fill = "for _ = 1, 3000 do redis.call('XADD', KEYS[1], '*', ARGV[1], 'v') end return 1";
+    let filled = client.call(&["EVAL", fill, "1", "events", &"f".repeat(100)]);
+    assert_eq!(filled.unwrap(), ":1");
+    client.call(&["SETEX", "page", "9999", "text"]).unwrap();
+    for policy in ["allkeys-lru", "volatile-lru"] {
+        let limit = ["database", "3", "--bytes-max", "1GB", "--policy", policy];
+        lab.eventually(&[1], &limit);
+        lab.wait_until("the size is that of eviction", || {
+            let shown = lab.client(&[1], &["database", "3", "--json"]).stdout;
+            let shown: serde_json::Value = serde_json::from_slice(&shown).unwrap();
+            let line = format!("used_memory_dataset:{}", shown["databases"][0]["bytes"]);
+            let info = client.call(&["INFO", "memory"]).unwrap();
+            info.split_whitespace().any(|found| found == line)
+        });
+    }
+    lab.stop();
+}
+
+#[test]
+fn only_the_reply_of_acl_setuser_quotes_a_wrong_rule() {
+    let lab = Lab::start_with("rules", &["--nodes", "1"]);
+    lab.wait_writable(1);
+    for rule in ["XYZZY", "--password=XYZZY"] {
+        let output = lab.client(&[1], &["user", "set", "app", "~*", rule]);
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(said.contains("ACL rule 2"), "{said}");
+        assert!(!said.contains("XYZZY"), "{said}");
+    }
+    let reply = in_database(&lab, "0").call(&["ACL", "SETUSER", "app", "XYZZY"]);
+    let of_redis = "-ERR Error in ACL SETUSER modifier 'XYZZY': Syntax error";
+    assert_eq!(reply.unwrap(), of_redis);
+    lab.wait_until("the command is audited", || {
+        lab.has_logged(1, "ACL SETUSER app")
+    });
+    assert!(!lab.has_logged(1, "XYZZY"));
+    lab.stop();
+}
+
 #[test]
 fn the_third_node_that_joins_brings_three_copies() {
     let lab = Lab::start_with("copies", &["--nodes", "1"]);
@@ -146,7 +231,11 @@ fn the_third_node_that_joins_brings_three_copies() {
         lab.eventually(&[1], &plan);
         let shown = String::from_utf8(lab.client(&[1], &plan).stdout).unwrap();
         assert_eq!(shown.contains("--n 3"), node == 3, "{shown}");
-        lab.eventually(&[1], &["join", &name, "--wait"]);
+        // A repetition finds N raised, and still is the same request.
+        for _ in 0..2 {
+            let request = node.to_string();
+            lab.eventually(&[1], &["join", &name, "--request", &request, "--wait"]);
+        }
         let config = &lab.status(1)["config"];
         assert_eq!(["n", "r", "w"].map(|name| &config[name]), quorums);
     }

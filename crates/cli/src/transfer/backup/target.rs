@@ -11,6 +11,7 @@ use mds_http::percent_encode;
 use mds_transfer::cut::{Cut, Cuts, Wanted};
 use mds_transfer::follower::{self, Status};
 use mds_transfer::{Cluster, Error, Keyspace, Result, count_prefix};
+use mds_types::EvictionPolicy;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
@@ -63,13 +64,17 @@ impl Node {
         }
         for (database, bytes) in &settings.database_limits {
             let path = format!("/v1/databases/{database}");
-            let mut limit = json!({ "bytes_max": bytes });
-            if settings.volatile_databases.contains(database) {
-                limit["policy"] = mds_types::EvictionPolicy::Volatile.name().into();
+            let policy = if settings.volatile_databases.contains(database) {
+                EvictionPolicy::Volatile
             } else if settings.capped_databases.contains(database) {
-                limit["policy"] = mds_types::EvictionPolicy::NoEviction.name().into();
-            }
-            self.put(path, &limit)?;
+                EvictionPolicy::NoEviction
+            } else {
+                EvictionPolicy::AllKeys
+            };
+            self.put(
+                path,
+                &json!({ "bytes_max": bytes, "policy": policy.name() }),
+            )?;
         }
         if let Some(keyspace) = settings.default_keyspace {
             let name = database_name(keyspace);

@@ -47,6 +47,10 @@ pub struct Usage {
     pub census: Census,
     /// The size of their records, of the pages of long collections, and of search indexes.
     pub live_bytes: u64,
+    /// What they count against a size limit: see [`Totals::cache_bytes`].
+    pub cache_bytes: u64,
+    /// The part of `cache_bytes` that belongs to keys with a TTL.
+    pub volatile_bytes: u64,
     /// Tombstones, and expired and flushed records.
     pub dead_records: u64,
     /// The size of the dead records.
@@ -66,6 +70,8 @@ impl Usage {
                 left_ms: left_ms.cast_signed().max(0).cast_unsigned(),
             },
             live_bytes: totals.live_bytes.saturating_sub(expired.bytes) + totals.page_bytes,
+            cache_bytes: totals.cache_bytes.saturating_sub(expired.cache_bytes),
+            volatile_bytes: totals.volatile_bytes.saturating_sub(expired.volatile_bytes),
             dead_records: totals.tombstones + totals.flushed_records + expired_keys,
             dead_bytes: totals.tombstone_bytes + totals.flushed_bytes + expired.bytes,
         }
@@ -78,6 +84,8 @@ struct Expired {
     keys: u64,
     expiry_sum_ms: u64,
     bytes: u64,
+    cache_bytes: u64,
+    volatile_bytes: u64,
 }
 
 impl Expired {
@@ -87,6 +95,8 @@ impl Expired {
             keys: totals.keys,
             expiry_sum_ms: totals.expiry_sum_ms,
             bytes: totals.live_bytes,
+            cache_bytes: totals.cache_bytes,
+            volatile_bytes: totals.volatile_bytes,
         }
     }
 
@@ -95,6 +105,8 @@ impl Expired {
             keys: self.keys + other.keys,
             expiry_sum_ms: self.expiry_sum_ms.wrapping_add(other.expiry_sum_ms),
             bytes: self.bytes + other.bytes,
+            cache_bytes: self.cache_bytes + other.cache_bytes,
+            volatile_bytes: self.volatile_bytes + other.volatile_bytes,
         }
     }
 }
@@ -371,8 +383,8 @@ impl StoreReader {
         pace: &dyn Pace,
         mut on_page: impl FnMut(&[Record]),
     ) -> Result<BTreeMap<Option<u8>, Usage>, StoreError> {
-        // No field of a usage depends on the facts.
-        let describe: Describe = |_, _, _| Facts::default();
+        let no_facts: Describe = |_, _, _| Facts::default();
+        let describe = self.shared.options.describe.unwrap_or(no_facts);
         let acceptors = self.acceptors();
         let mut all = Tallies::default();
         let mut expired = Tallies::default();
