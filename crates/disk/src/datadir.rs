@@ -23,8 +23,8 @@ mod place;
 mod removed;
 mod starts;
 
-use std::fs::{File, TryLockError};
-use std::os::unix::fs::MetadataExt;
+use std::fs::{File, Permissions, TryLockError};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -509,6 +509,22 @@ impl DirLock {
             inode: file.ino(),
         })
     }
+}
+
+/// Keeps users other than the owner and the group out of the directories that hold data. The data
+/// directory itself may have been made for them to enter, for a socket or an RDB file.
+///
+/// # Errors
+/// If this process does not own one of them, or the file system has no modes.
+pub fn close_to_others(root: &Path) -> io::Result<()> {
+    const OTHERS: u32 = 0o007;
+    for directory in DIRECTORIES.map(|name| root.join(name)) {
+        let mode = fs::metadata(&directory)?.permissions().mode();
+        if mode & OTHERS != 0 {
+            fs::set_permissions(&directory, Permissions::from_mode(mode & !OTHERS))?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

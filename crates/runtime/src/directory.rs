@@ -55,6 +55,9 @@ pub(super) fn open_directory(config: &NodeConfig) -> Result<Opened, NodeError> {
     let fresh =
         fresh_incarnation().map_err(|error| NodeError::new("cannot get random numbers", error))?;
     let directory = DataDir::open_or_create(disk.clone(), &config.engine, fresh).map_err(refuse)?;
+    if let Err(error) = datadir::close_to_others(root) {
+        tracing::warn!(%error, "cannot keep other users of this machine out of the data directory");
+    }
     let place = Place {
         address: config.control.info.peer_addr.clone(),
         listens: config.peer_listen.clone(),

@@ -32,6 +32,21 @@ fn a_directory_keeps_its_identity() {
 }
 
 #[test]
+fn other_users_cannot_enter_the_directories_of_the_data() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let disk = Arc::new(RealDisk::new(root.to_owned()));
+    DataDir::open_or_create(disk, "fjall", ME).unwrap();
+    let paths = [root.to_owned(), root.join(LOG_DIR), root.join(ENGINE_DIR)];
+    for path in &paths {
+        fs::set_permissions(path, Permissions::from_mode(0o775)).unwrap();
+    }
+    close_to_others(root).unwrap();
+    let modes = paths.map(|path| fs::metadata(path).unwrap().mode() & 0o777);
+    assert_eq!(modes, [0o775, 0o770, 0o770]);
+}
+
+#[test]
 fn another_engine_is_refused_and_both_are_named() {
     let disk = FaultyDisk::new(1);
     open(&disk, "fjall", ME).unwrap();
