@@ -19,6 +19,9 @@ use super::query::Query;
 use super::reply::Refusal;
 use super::{App, Keyspace, Shared, reply, watch};
 
+/// The parameters of `/v1/kv` on which a result depends. Unknown ones are ignored.
+const UNSUPPORTED: [&str; 4] = ["r", "w", "ttl_ms", "expires_at_ms"];
+
 pub(super) async fn set(
     State(app): Shared,
     headers: HeaderMap,
@@ -70,6 +73,10 @@ pub(super) async fn get(State(app): Shared, RawQuery(query): RawQuery) -> Respon
 
 fn asked(query: Option<&str>) -> Result<(Bytes, Query), RequestError> {
     let query = Query::lenient(query).map_err(RequestError::BadRequest)?;
+    if let Some(name) = UNSUPPORTED.iter().find(|name| query.bytes(name).is_some()) {
+        let why = format!("/set and /get do not support `{name}`: use /v1/kv/KEY");
+        return Err(RequestError::BadRequest(why));
+    }
     let keyspace = Keyspace::of(&query).map_err(RequestError::BadRequest)?;
     match query.bytes("key") {
         Some(key) if !key.is_empty() => Ok((keyspace.unwrap_or_default().stored(key), query)),

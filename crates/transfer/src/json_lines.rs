@@ -27,6 +27,9 @@ const LINE_BYTES_MAX: u64 = 6 * mds_commands::rdb::HELD_BYTES_MAX as u64;
 const LINE_ELEMENTS: usize = 1_000;
 const LINE_BYTES: usize = PIECE_BYTES_MAX;
 
+/// An error quotes this much of what precedes its column.
+const EXCERPT_BYTES: usize = 40;
+
 const LIBRARY: &str = "library";
 const INDEX: &str = "index";
 const JSON: &str = "json";
@@ -93,7 +96,9 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
         } else if text.contains(&b'\r') {
             format!("{why}: it has a carriage return, but only a line feed ends a line")
         } else {
-            why
+            let end = error.column().min(text.len());
+            let excerpt = &text[end.saturating_sub(EXCERPT_BYTES)..end];
+            format!("{why}, at the end of {}", shown(excerpt))
         })
     })?;
     let kind = match line.kind.as_deref().unwrap_or("string") {
@@ -185,11 +190,15 @@ fn index_in(line: Line) -> Result<Index> {
     }
 }
 
-/// Refuses an expiry that is plausible only as seconds.
+/// Refuses an expiry that is plausible only as seconds, as a TTL, or as 0 for none. The key would be
+/// left out as expired.
 fn milliseconds(expiry: Option<u64>) -> Result<Option<u64>> {
     match expiry {
         Some(time @ 1_000_000_000..10_000_000_000) => bad_input(format!(
             "the expiry {time} is in 1970: give Unix time in milliseconds, not in seconds"
+        )),
+        Some(time @ ..1_000_000_000) => bad_input(format!(
+            "the expiry {time} is in 1970: give Unix time in milliseconds, or leave it out"
         )),
         _ => Ok(expiry),
     }

@@ -326,23 +326,32 @@ pub(crate) fn read(path: &PathBuf) -> Result<String, Failure> {
     }
 }
 
-/// The first line of a file, however it ends.
+/// The password in the first line of a file, however that ends.
 pub fn first_line(path: &PathBuf) -> Result<String, Failure> {
-    match read(path)?.lines().next() {
-        Some(line) if !line.is_empty() => {
-            if line.trim() != line || line.contains('\r') {
-                output::warn(format!(
-                    "the password in {} begins or ends with a space, or has a carriage return, \
-                     which counts as part of it",
-                    path.display()
-                ));
-            }
-            Ok(line.to_owned())
-        }
-        _ => Err(Failure::usage(format!(
-            "{}: the first line must contain the password",
+    let text = read(path)?;
+    let line = password_in(&text);
+    let line = line.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
+    if line.trim() != line || line.contains('\r') {
+        output::warn(format!(
+            "the password in {} begins or ends with a space, or has a carriage return, which \
+             counts as part of it",
             path.display()
-        ))),
+        ));
+    }
+    Ok(line.to_owned())
+}
+
+fn password_in(text: &str) -> Result<&str, &'static str> {
+    let mut lines = text.lines();
+    let first = lines.next().unwrap_or_default();
+    if first.is_empty() {
+        Err("the first line must contain the password")
+    } else if first.contains('\0') {
+        Err("the password has a NUL character: save the file as UTF-8")
+    } else if first.trim_start().starts_with('#') && lines.any(|line| !line.trim().is_empty()) {
+        Err("the first line looks like a comment, but would be the password: keep only one line")
+    } else {
+        Ok(first)
     }
 }
 
@@ -359,6 +368,16 @@ pub(crate) fn ask(question: &str, alternative: &str) -> Result<String, Failure> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_comment_does_not_become_the_password() {
+        assert_eq!(password_in("#secret\r\n\n"), Ok("#secret"));
+        assert_eq!(password_in("secret\n# of the shop"), Ok("secret"));
+        let why = |text| password_in(text).unwrap_err();
+        assert!(why("# of the shop\nsecret").contains("comment"));
+        assert!(why("s\0e\0").contains("UTF-8"));
+        assert!(why("\nsecret").contains("first line"));
+    }
 
     #[test]
     fn a_password_is_sent_with_or_without_a_name() {

@@ -323,6 +323,7 @@ fn the_originals_own_interface() {
     );
     assert_eq!(served.get("/get").status, 400);
     assert_eq!(served.get("/set?key=a").status, 400);
+    assert_eq!(served.get("/set?key=a&value=v&ttl_ms=100").status, 400);
 }
 
 #[test]

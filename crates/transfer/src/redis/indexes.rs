@@ -52,10 +52,18 @@ fn read_databases(connection: &mut Connection, selected: &mut u64) -> Result<Opt
             };
             // RediSearch lists the indexes of database 0 in every database.
             is_redisearch = has_cursors(&info);
+            let mut arguments = arguments_of(&info);
+            if is_redisearch {
+                connection.send(&[b"FT.SYNDUMP", &name[..]]);
+                match connection.reply()? {
+                    Reply::Error(why) if why.starts_with("NOPERM") => return Ok(None),
+                    groups => refuse_synonyms(&groups, &mut arguments),
+                }
+            }
             indexes.push(Index {
                 database: if is_redisearch { 0 } else { database },
                 name,
-                arguments: arguments_of(&info),
+                arguments,
             });
         }
         if is_redisearch {
@@ -84,6 +92,14 @@ fn has_cursors(info: &Reply) -> bool {
     field(info, "cursor_stats")
         .and_then(|statistics| field(statistics, "index_capacity"))
         .is_some_and(|capacity| text(capacity) != "0")
+}
+
+/// Takes a reply of `FT.SYNDUMP`. Without its synonyms an index would find other documents, so it
+/// gets an option that `FT.CREATE` refuses by name.
+fn refuse_synonyms(groups: &Reply, arguments: &mut Vec<Bytes>) {
+    if !groups.elements().is_empty() {
+        arguments.insert(0, "SYNONYMS".into());
+    }
 }
 
 fn is_dropped(error: &str) -> bool {
@@ -193,6 +209,17 @@ mod tests {
         let count = |info: &'static str| indexed_documents(&nested(&mut info.split(' ')));
         assert_eq!(count("num_docs 7 indexing 0"), Some(7));
         assert_eq!(count("num_docs 7 indexing 1"), None);
+    }
+
+    #[test]
+    fn synonyms_become_an_unsupported_option() {
+        let mut arguments = Vec::new();
+        refuse_synonyms(&Reply::Array(Vec::new()), &mut arguments);
+        refuse_synonyms(
+            &nested(&mut "car [ 1 ] auto [ 1 ]".split(' ')),
+            &mut arguments,
+        );
+        assert_eq!(arguments, ["SYNONYMS"]);
     }
 
     #[test]

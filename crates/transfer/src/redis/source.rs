@@ -453,7 +453,7 @@ impl Master {
     /// What to report if the user may not read its indexes.
     pub fn hidden_indexes(&self) -> Obstacle {
         Obstacle::of_indexes(format!(
-            "{} may have search indexes: allow the user +ft._list +ft.info",
+            "{} may have search indexes: allow the user +ft._list +ft.info +ft.syndump",
             self.connection.address
         ))
     }

@@ -262,6 +262,12 @@ fn bad_files_are_told_why() {
             br#"{"key":"k","value":"v","expires_at_ms":1900000000}"#,
             "not in seconds",
         ),
+        (
+            br#"{"key":"k","value":1,"expires_at_ms":0}"#,
+            "leave it out",
+        ),
+        (br#"{"key":"k","value":1},"#, "1},`"),
+        (br#"{"db":"1","key":"k","value":1}"#, "db"),
         (b"key,value", "not an RDB file"),
         (b"// a note\n{}", "line 1: each line must be one object"),
         (b"# a note\n{}", "no comments or headers"),
