@@ -5,7 +5,6 @@
 //! - Nodes judge expiry by different clocks. Within the clocks' error around the deadline, each
 //!   request may find the key alive or expired.
 //! - `EXEC` after `WATCH` may always be aborted. It may succeed only on the watched value.
-//! - The count of `DEL` on the Cluster port is not exact.
 //! - A command of a script may be refused with `OOM`, and then has no effect. That ends with the
 //!   script's first write, so on a low disk an unanswered script may lack its first commands.
 
@@ -200,11 +199,7 @@ impl Execution<'_> {
             Ending::Unknown | Ending::Refused => None,
         };
         let expected = match &operation.request {
-            Request::Single(command) => {
-                let reply = self.command(command);
-                let is_inexact = self.rules.port == Port::Cluster && command.0.starts_with("DEL ");
-                if is_inexact { Reply::AnyInteger } else { reply }
-            }
+            Request::Single(command) => self.command(command),
             Request::Watch(key) => {
                 let value = self.peek(key).cloned();
                 self.state.watched.insert(operation.connection, value);

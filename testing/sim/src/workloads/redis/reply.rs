@@ -9,8 +9,6 @@ pub(crate) enum Reply {
     /// The whole message. Its first word is the error code.
     Error(String),
     Array(Vec<Reply>),
-    /// Only in the model: a count that the documentation calls inexact.
-    AnyInteger,
 }
 
 impl Reply {
@@ -38,7 +36,6 @@ impl Reply {
     /// Whether this reply of the model allows the server's reply.
     pub(super) fn allows(&self, actual: &Reply) -> bool {
         match (self, actual) {
-            (Reply::AnyInteger, Reply::Integer(_)) => true,
             (Reply::Error(_), Reply::Error(_)) => self.code() == actual.code(),
             (Reply::Array(expected), Reply::Array(actual)) => {
                 let mut pairs = expected.iter().zip(actual);
