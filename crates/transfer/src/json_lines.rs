@@ -190,8 +190,8 @@ fn index_in(line: Line) -> Result<Index> {
     }
 }
 
-/// Refuses an expiry that is plausible only as seconds, as a TTL, or as 0 for none. The key would be
-/// left out as expired.
+/// Refuses an expiry that is plausible only as seconds, as a TTL, or as 0 for none. The key would
+/// be left out as expired.
 fn milliseconds(expiry: Option<u64>) -> Result<Option<u64>> {
     match expiry {
         Some(time @ 1_000_000_000..10_000_000_000) => bad_input(format!(
