@@ -126,11 +126,21 @@ impl Lease {
         std::mem::replace(&mut state.report.error, error)
     }
 
-    /// Has [`Lease::keep`] send a report now, and returns when that is answered or has failed.
-    pub(super) fn await_report(&self) {
-        self.state().is_awaited = true;
-        while self.state().is_awaited {
+    /// Reports a millisecond more than the cluster has noted, and waits for the outcome. Clocks
+    /// differ by more, so that promises no data, but it tells the cluster from its copies.
+    pub(super) fn advance_note(&self, now_ms: u64) {
+        let noted_ms = self.noted_ms();
+        // The cluster refuses a time in its future.
+        if !(1..now_ms).contains(&noted_ms) {
+            return;
+        }
+        let mut state = self.state();
+        state.report.stored_ms = state.report.stored_ms.max(noted_ms + 1);
+        state.is_awaited = true;
+        while state.is_awaited && !state.has_finished {
+            drop(state);
             std::thread::sleep(STOP_CHECK_EVERY);
+            state = self.state();
         }
     }
 

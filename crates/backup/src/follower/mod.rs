@@ -168,14 +168,6 @@ impl Follower<'_> {
                 });
             }
             self.lease.note_state(Some(&chain), outcome.clone().err());
-            // Otherwise a copy of the cluster from before this chain could take over.
-            if outcome.is_ok() && !chain.has_own_note() {
-                self.lease.await_report();
-                chain.prepare_stop();
-                // The changes are stored, whether this succeeds or not.
-                drop(self.step(&mut chain, &Unwatched));
-                self.lease.note_state(Some(&chain), None);
-            }
         }
         match outcome {
             Ok(()) => {
@@ -382,5 +374,13 @@ impl Host for Follower<'_> {
 
     fn note_stored_files(&self) {
         self.lease.note_stored_files();
+    }
+
+    fn noted_ms(&self) -> u64 {
+        self.lease.noted_ms()
+    }
+
+    fn advance_note(&self) {
+        self.lease.advance_note(wall_ms());
     }
 }

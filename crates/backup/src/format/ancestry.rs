@@ -9,8 +9,9 @@
 //! 2. Of two clusters that back up continuously to one location, the one that came second is
 //!    refused: at once if the first is running, and otherwise at its next base after the first.
 //! 3. A copy of a cluster has its ID, but lacks what the cluster has noted since. It is refused if
-//!    a delta shows such a note, and withdraws its chain if one appears soon after it has begun.
-//!    A restart does not end that check.
+//!    a base or a delta shows such a note, and withdraws its chain if one appears soon after it has
+//!    begun. A restart does not end that check. A follower that takes over has a new note made
+//!    before it stores anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +51,8 @@ pub struct Ancestry {
     /// When it began, by the clock of the machine that has stored it. Its instant is dated by the
     /// cluster's clock.
     pub(super) stored_ms: Option<u64>,
+    /// For the base of a chain: as [`Delta::noted_ms`](super::Delta::noted_ms).
+    pub(super) noted_ms: u64,
     /// If its follower has taken over from `chain`: no delta there may have a later note.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) taken_over_ms: Option<u64>,
@@ -116,12 +119,21 @@ impl Ancestry {
         if self.chain_ms > instant_ms.saturating_add(CLOCK_BACK_MS_MAX) {
             self.clock_steps = self.clock_steps.saturating_add(1);
         }
+        // A later time is from before the clock was set back, and the next report lowers it.
+        if self.noted_ms > instant_ms {
+            self.noted_ms = 0;
+        }
     }
 }
 
 fn last_note_ms(repository: &Repository<'_>, base: &str) -> Result<u64> {
-    let newest = Graph::list(repository, base)?.newest()?;
-    Ok(newest.map_or(0, |delta| delta.noted_ms))
+    if let Some(delta) = Graph::list(repository, base)?.newest()? {
+        return Ok(delta.noted_ms);
+    }
+    match repository.manifest(base) {
+        Err(Error::Input(_) | Error::Archived(_)) => Ok(0),
+        manifest => Ok(manifest?.ancestry.noted_ms),
+    }
 }
 
 /// What a new backup has to know of the location.
@@ -229,6 +241,7 @@ fn after(repository: &Repository<'_>, predecessor: Manifest) -> Result<Ancestry>
         chain_ms: last_delta_ms.unwrap_or(base_ms),
         clock_steps: predecessor.ancestry.clock_steps,
         stored_ms: None,
+        noted_ms: 0,
         taken_over_ms: None,
         inherited: BTreeMap::new(),
     })

@@ -107,7 +107,7 @@ pub struct Entry {
     pub(super) delta_bytes: BTreeMap<u64, u64>,
     /// A running follower stores its next delta by this time. Format 2 does not record it.
     pub(super) next_due_ms: Option<u64>,
-    /// The note of its newest delta.
+    /// The note of its newest delta, or else of its base.
     pub(super) noted_ms: u64,
 }
 
@@ -312,7 +312,7 @@ impl Entry {
             has_changes: false,
             delta_bytes: BTreeMap::new(),
             next_due_ms: None,
-            noted_ms: 0,
+            noted_ms: manifest.ancestry.noted_ms,
         };
         if !manifest.is_continuous() {
             return Ok(entry);

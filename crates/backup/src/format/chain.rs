@@ -123,7 +123,7 @@ impl Chain {
             files_checked_ms: base.instant_ms(),
             directory_files: None,
             takeover_checked_ms: 0,
-            noted_ms: 0,
+            noted_ms: base.ancestry.noted_ms,
             heartbeat_ms: 0,
             is_stopping: false,
             sizes,
@@ -146,12 +146,6 @@ impl Chain {
         if noted_ms <= self.stored_ms {
             self.noted_ms = noted_ms;
         }
-    }
-
-    /// Whether a delta has a note of this chain, which tells the cluster from all earlier copies.
-    pub fn has_own_note(&self) -> bool {
-        let newest = self.path.last();
-        newest.is_some_and(|delta| delta.noted_ms >= self.base.taken_at_ms())
     }
 
     /// Its base.

@@ -109,7 +109,9 @@ impl Create {
         }
         if let Some(noted_ms) = self.noted_ms {
             survey.ancestry.take_over(repository, noted_ms)?;
+            host.advance_note();
         }
+        survey.ancestry.noted_ms = host.noted_ms();
         let (mut base, is_resumed) =
             self.base(repository, host, &survey.ids, survey.newest, &source)?;
         check_partitions(&base.partitions)?;

@@ -173,6 +173,14 @@ pub trait Host {
 
     /// A backup that is being taken has stored more of its files.
     fn note_stored_files(&self) {}
+
+    /// The time that this continuous backup has reached, as the cluster has noted it, or zero.
+    fn noted_ms(&self) -> u64 {
+        0
+    }
+
+    /// Has the cluster note a later time than any existing copy of it has.
+    fn advance_note(&self) {}
 }
 
 /// The sizes at which a writer ends its blocks and files. Readers do not depend on them.

@@ -584,6 +584,20 @@ fn a_follower_soon_notices_that_files_were_deleted() {
 }
 
 #[test]
+fn a_base_without_deltas_tells_a_cluster_from_its_copy() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let copied_ms = tracker.noted_step(&mut tracker.take_over(0).unwrap());
+    store.noted_ms.set(copied_ms);
+    store.pause(1_000);
+    tracker.take_over(copied_ms).unwrap();
+    let refused = tracker.take_over(copied_ms);
+    assert!(matches!(refused, Err(Error::Occupied(_))));
+    tracker.take_over(store.noted_ms.get()).unwrap();
+}
+
+#[test]
 fn a_copy_of_a_cluster_does_not_continue_a_backup_that_has_gone_on_without_it() {
     let cluster = strings(3);
     let store = Memory::default();

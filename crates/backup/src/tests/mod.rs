@@ -55,6 +55,8 @@ pub(crate) struct Memory {
     /// While its files have this length or more, it refuses all that are at least so long.
     full_at: Cell<Option<(u64, usize)>>,
     elapsed_ms: Cell<u64>,
+    /// What the cluster of a follower has noted.
+    noted_ms: Cell<u64>,
     requests: Cell<usize>,
     /// Those among them that a bucket would have sent beside another.
     overlapped: Cell<usize>,
@@ -291,6 +293,14 @@ impl Host for Memory {
             true => Err(Error::Unavailable("interrupted".to_owned())),
             false => Ok(()),
         }
+    }
+
+    fn noted_ms(&self) -> u64 {
+        self.noted_ms.get()
+    }
+
+    fn advance_note(&self) {
+        self.noted_ms.update(|it| it + u64::from(it > 0));
     }
 }
 

@@ -184,16 +184,8 @@ fn a_copied_data_directory_continues_the_backup_only_on_request() {
     let run_original = |value: &str| {
         let (node, mut client) = start_and_write(ORIGINAL, value);
         await_words(&cat, value);
-        // The last delta shows that the cluster has noted this base.
-        let listing = mydatastore(&["backup", "list", location, "--json"]).1;
-        let listing: serde_json::Value = serde_json::from_str(&listing).unwrap();
-        let base = listing["backups"].as_array().unwrap().last().unwrap();
-        let is_noted = || {
-            let status = mydatastore(&["status", "--json", "--node", &http(ORIGINAL)]).1;
-            let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-            status["continuous_backups"][0]["stored_ms"].as_u64() >= base["taken_at_ms"].as_u64()
-        };
-        assert!(holds_within(PATIENCE, is_noted));
+        // After a restart that holds at once, so the cluster may not have noted the new base.
+        await_words(&["status", "--node", &http(ORIGINAL)], " behind");
         drop(client.call(&["SHUTDOWN"]));
         assert_eq!(node.ends().0, Some(0));
     };

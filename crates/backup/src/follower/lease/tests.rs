@@ -132,21 +132,21 @@ fn a_follower_that_stops_on_standby_does_not_become_the_last_one() {
 }
 
 #[test]
-fn an_awaited_report_brings_the_note_of_the_newest_instant() {
+fn the_note_advances_only_from_a_time_in_the_past() {
     let directory = tempfile::tempdir().unwrap();
     let location = open(directory.path());
-    let cluster = Cluster::after("db1", &location, 0);
-    let lease = Lease::new(1, "db1".to_owned(), location.name());
-    let noted_ms = std::thread::scope(|scope| {
-        scope.spawn(|| lease.keep(&cluster, &location, &Quiet));
-        lease.await_report();
-        lease.state().report.stored_ms = NOW_MS;
-        lease.await_report();
-        let noted_ms = lease.noted_ms();
-        lease.finish();
-        noted_ms
-    });
-    assert_eq!(noted_ms, NOW_MS);
+    for (stored_ms, advanced_ms) in [(0, 0), (NOW_MS - 9, NOW_MS - 8), (NOW_MS, NOW_MS)] {
+        let cluster = Cluster::after("db1", &location, stored_ms);
+        let lease = Lease::new(1, "db1".to_owned(), location.name());
+        Reporter::new(&lease, &cluster, &location, &Quiet).report();
+        std::thread::scope(|scope| {
+            scope.spawn(|| lease.keep(&cluster, &location, &Quiet));
+            lease.advance_note(NOW_MS);
+            lease.finish();
+        });
+        assert_eq!(cluster.status().stored_ms, advanced_ms);
+        assert_eq!(lease.noted_ms(), advanced_ms);
+    }
 }
 
 #[test]
