@@ -8,7 +8,9 @@
 //! 1. A changed value is no edit if it has a later revision than this node's. The node has only
 //!    caught up, and what others have set since then stays.
 //! 2. A return to a value that the node has passed is an edit.
-//! 3. A value that is neither known nor an edit may be a new one or an outdated one. The caller
+//! 3. An unknown value is no edit if another node has changed that option since this node's last
+//!    start. Either file may be the newer one.
+//! 4. A value that is neither known nor an edit may be a new one or an outdated one. The caller
 //!    has to settle that before it records the start, or the next one would take it for known.
 
 use std::collections::BTreeMap;
@@ -72,6 +74,28 @@ struct Record {
     /// The lineage of the cluster, which salts the digests. Empty until a start has been recorded.
     salt: String,
     positions: BTreeMap<String, Position>,
+    /// The cluster's latest revision at the end of that start.
+    revision: u64,
+}
+
+impl Record {
+    /// An option that the node has never had counts as left out since the last deletion it saw.
+    fn position_of(&self, option: &str, declarations: &Declarations) -> Position {
+        let deletion = || declarations.revision_of(declaration(option, LEFT_OUT));
+        let position = self.positions.get(option).copied();
+        position.unwrap_or_else(|| Position {
+            value: LEFT_OUT,
+            revision: deletion().filter(|revision| *revision <= self.revision),
+        })
+    }
+
+    /// Whether another node has given this option another value since that start.
+    fn is_outdated(&self, option: &str, declarations: &Declarations) -> bool {
+        let own = self.position_of(option, declarations).value;
+        let other = latest(declarations, option).filter(|value| *value != own);
+        let revision = other.and_then(|value| declarations.revision_of(declaration(option, value)));
+        revision > Some(self.revision)
+    }
 }
 
 /// What the value of an option means for the cluster.
@@ -83,7 +107,7 @@ pub(crate) enum Change {
     Edit,
     /// The node has no last start on record, and no member was given this option.
     First,
-    /// Another node has made the same change, or a node without a record has a value of its own.
+    /// Another node has changed it too, or a node without a record has a value of its own.
     Unsettled,
 }
 
@@ -170,16 +194,19 @@ impl OwnOptions {
     pub(crate) fn compare(&self, view: &ClusterView) -> History {
         let mut record = self.last.clone().unwrap_or_else(|| Record {
             salt: view.cluster.lineage().to_string(),
-            positions: BTreeMap::new(),
+            ..Record::default()
         });
         let mut changes = BTreeMap::new();
         for (option, value) in &self.values {
             let known = self.numbers.get(option).copied();
             let value = known.unwrap_or_else(|| number_of(&record.salt, option, value));
-            let revision = record.positions.get(option).and_then(|last| last.revision);
+            let revision = record.position_of(option, &view.declarations).revision;
             let position = Position { value, revision };
             let has_changed = self.has_changed.get(option).copied();
-            let change = change_of(option, position, has_changed, &view.declarations);
+            let change = match change_of(option, position, has_changed, &view.declarations) {
+                Change::Edit if record.is_outdated(option, &view.declarations) => Change::Unsettled,
+                change => change,
+            };
             changes.insert(option.clone(), change);
             record.positions.insert(option.clone(), position);
         }
@@ -278,6 +305,7 @@ impl History {
     }
 
     fn take_revisions(&mut self, declarations: &Declarations) {
+        self.record.revision = declarations.revision();
         for (option, position) in &mut self.record.positions {
             let revision = declarations.revision_of(declaration(option, position.value));
             position.revision = position.revision.max(revision);
@@ -388,6 +416,7 @@ mod tests {
             (1, 2, Edit),
             (3, 9, Unsettled),
             (4, 3, Known),
+            (0, 2, Unsettled),
             (0, LEFT_OUT, Edit),
             (1, LEFT_OUT, Unsettled),
         ];
@@ -395,6 +424,44 @@ mod tests {
             let change = start(&mut records[node], Value::Number(value), &mut view);
             assert_eq!(change, expected, "step {step}");
         }
+    }
+
+    #[test]
+    fn an_edit_that_has_waited_while_another_was_applied_is_unsettled() {
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        let mut records = vec![None; 3];
+        let steps = [
+            (0, 1, First),
+            (1, 1, Known),
+            (2, 1, Known),
+            (0, 3, Edit),
+            (1, 2, Unsettled),
+            // This node has had the old value until after that edit.
+            (2, 1, Known),
+            (2, 4, Edit),
+        ];
+        for (step, (node, value, expected)) in steps.into_iter().enumerate() {
+            let change = start(&mut records[node], Value::Number(value), &mut view);
+            assert_eq!(change, expected, "step {step}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_came_after_a_deletion_can_add_the_option_again() {
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        let mut first = None;
+        start(&mut first, Value::Number(1), &mut view);
+        let record_of = |view: &ClusterView| {
+            Some(Record {
+                revision: view.declarations.revision(),
+                ..Record::default()
+            })
+        };
+        let mut earlier = record_of(&view);
+        start(&mut first, Value::Number(LEFT_OUT), &mut view);
+        let mut later = record_of(&view);
+        assert_eq!(start(&mut earlier, Value::Number(1), &mut view), Unsettled);
+        assert_eq!(start(&mut later, Value::Number(1), &mut view), Edit);
     }
 
     #[test]

@@ -48,6 +48,11 @@ impl Declarations {
         Some(self.forgotten + index as u64 + 1)
     }
 
+    /// The revision of the latest declaration of any option, or zero.
+    pub fn revision(&self) -> u64 {
+        self.forgotten + self.remembered.len() as u64
+    }
+
     /// The value of this option that was declared last.
     pub fn latest(&self, option: u64) -> Option<u64> {
         let latest = self.remembered.iter().rfind(|other| other.option == option);

@@ -144,7 +144,8 @@ impl ClusterSetup {
             conflicts.extend(self.unsettled(&history, handle).await);
             if self.has_file && own.is_new {
                 let missing = self.missing_users(&view).into_iter();
-                conflicts.extend(missing.map(|option| (option, UNSETTLED.to_owned())));
+                let options = missing.chain(self.unknown_users(&view));
+                conflicts.extend(options.map(|option| (option, UNSETTLED.to_owned())));
             }
         }
         match self.on_conflict {

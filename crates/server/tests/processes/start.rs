@@ -433,10 +433,14 @@ fn an_edited_password_and_policy_reach_a_cluster_and_an_older_file_reverts_nothi
         assert_eq!(policy, "maxmemory-policy noeviction");
     }
 
-    // An edit replaces the limits that are in force, although its node has never had them.
+    // An edit replaces the limits that are in force, although its node has never had them. It has
+    // to be made after them, or it might be the older one.
     drop(first);
     let _first = started(FIRST, PASSWORD, "allkeys-lru");
-    let second = started(SECOND, PASSWORD, "volatile-random\nmaxmemory 2mb");
+    let edit = "volatile-random\nmaxmemory 2mb";
+    is_refused(PASSWORD, edit, "`maxmemory` conflicts");
+    drop(started(SECOND, "interim", "volatile-lru"));
+    let second = started(SECOND, PASSWORD, edit);
     let size = || {
         logged_in(SECOND)
             .call(&["CONFIG", "GET", "maxmemory"])

@@ -165,6 +165,14 @@ impl ClusterSetup {
         options
     }
 
+    /// The users that a new node would add, although the cluster has no record of deletions.
+    pub(super) fn unknown_users(&self, view: &ClusterView) -> Vec<String> {
+        let has_no_record = view.level < levels::SAFE_DEFAULTS;
+        let is_unknown = |name: &&String| has_no_record && !view.access.users.contains_key(*name);
+        let unknown = self.users.keys().filter(is_unknown);
+        unknown.map(|name| user_option(name)).collect()
+    }
+
     /// The users that the files of other members have declared, and this node's files lack.
     pub(super) fn missing_users(&self, view: &ClusterView) -> Vec<String> {
         let others = view.access.users.keys();
@@ -217,9 +225,11 @@ impl ClusterSetup {
         if declared.apply(&words, &hash).is_err() {
             return Vec::new();
         }
-        declared.deny(&self.denied_commands);
-        let declared = declared.describe();
-        let present = present.describe();
+        // This start denies the renamed commands to all users anyway.
+        let [declared, present] = [declared, User::clone(present)].map(|mut user| {
+            user.deny(&self.denied_commands);
+            user.describe()
+        });
         let agrees = |part: &UserPart| part.digest(&declared) == part.digest(&present);
         UserPart::ALL.into_iter().filter(agrees).collect()
     }
