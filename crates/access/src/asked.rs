@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use mds_commands::{Categories, Channels, Flags, Handler, Need, integer, sorts_by_pattern};
-use mds_types::database::DATABASE_COUNT;
 
 use crate::catalog::CommandId;
 use crate::internal::Naming;
@@ -88,7 +87,6 @@ impl Asked {
                 let number = words
                     .get(1)
                     .and_then(|word| u8::try_from(integer(word)?).ok());
-                let number = number.filter(|number| *number < DATABASE_COUNT);
                 number.map_or(Databases::None, Databases::One)
             }
             _ => Databases::None,

@@ -10,7 +10,7 @@
 //! | a page | all keys: its name does not say which collection it belongs to |
 
 use mds_commands::{Need, is_page};
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, database_of};
+use mds_types::database::{LIBRARIES, client_name, database_of};
 
 use crate::catalog::CommandId;
 
@@ -38,7 +38,7 @@ impl Naming {
     /// Everything that this name may refer to.
     pub(crate) fn objects(self, key: &[u8]) -> impl Iterator<Item = Object<'_>> {
         let stored = match database_of(key) {
-            Some(_) => in_database(&key[PREFIX_BYTES..]),
+            Some(_) => in_database(client_name(key)),
             None if key == LIBRARIES => Object::Libraries,
             None => in_database(key),
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{Flags, Handler, Need, Spec, glob, search};
-use mds_types::database::{DATABASE_COUNT, prefix};
+use mds_types::database::{DatabaseCount, prefix};
 
 use crate::asked::{Asked, Databases};
 use crate::catalog::{self, CommandId};
@@ -43,6 +43,8 @@ pub struct User {
     /// What it may do besides: a command is carried out if one of these, or the first, allows all
     /// of it.
     pub(crate) selectors: Vec<Permission>,
+    /// The databases of its cluster. Rules that name each of them allow all.
+    pub(crate) databases: DatabaseCount,
 }
 
 /// Commands, and the keys and channels for which they are allowed.
@@ -150,10 +152,17 @@ impl Permission {
         allowed.is_none_or(|allowed| allowed.contains(&database.into()))
     }
 
-    fn check_databases(&self, asked: &Asked) -> Result<(), Denied> {
+    fn check_databases(&self, asked: &Asked, count: DatabaseCount) -> Result<(), Denied> {
         let used = match asked.databases {
-            Databases::All if (0..DATABASE_COUNT).all(|it| self.allows_database(it)) => None,
+            Databases::All if count.all().all(|it| self.allows_database(it)) => None,
             Databases::All => return Err(Denied::Database(None)),
+            // `SELECT` refuses it with an error of its own.
+            Databases::One(database)
+                if !count.contains(database)
+                    && CommandId::named("SELECT") == Some(asked.command) =>
+            {
+                None
+            }
             Databases::One(database) => Some(database),
             Databases::None => None,
         };
@@ -190,8 +199,8 @@ impl Permission {
         })
     }
 
-    fn check(&self, asked: &Asked) -> Result<(), Denied> {
-        self.check_databases(asked)?;
+    fn check(&self, asked: &Asked, count: DatabaseCount) -> Result<(), Denied> {
+        self.check_databases(asked, count)?;
         if !self
             .commands
             .allows(asked.command, asked.first_argument.as_deref())
@@ -224,6 +233,7 @@ impl User {
             passwords: Vec::new(),
             root: Permission::none(),
             selectors: Vec::new(),
+            databases: DatabaseCount::BASE,
         }
     }
 
@@ -277,7 +287,7 @@ impl User {
     pub fn check(&self, asked: &Asked) -> Result<(), Denied> {
         let mut closest = Denied::Database(None);
         for one in self.permissions() {
-            match one.check(asked) {
+            match one.check(asked, self.databases) {
                 Ok(()) => return self.check_names(asked),
                 Err(why) => closest = closest.max(why),
             }
@@ -328,7 +338,8 @@ impl User {
 
     /// Whether it may select every database for reading, as an export or a backup does.
     pub fn may_read_all_databases(&self) -> bool {
-        (0..DATABASE_COUNT).all(|it| self.may_use_name(Naming::Stored, &prefix(it), Need::READ))
+        let may_read = |database| self.may_use_name(Naming::Stored, prefix(database), Need::READ);
+        self.databases.all().all(may_read)
     }
 
     /// Whether it may follow as a replica. As in Redis, that needs no right to any key. But a user

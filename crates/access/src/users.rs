@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::password::Secret;
 use crate::user::User;
+use mds_types::database::DatabaseCount;
 
 /// The user that clients are who have not logged in. Until somebody changes it, it may do
 /// everything, without a password; as in Redis.
@@ -35,6 +36,21 @@ impl Users {
         }
         let default = by_name[DEFAULT].clone();
         Users { by_name, default }
+    }
+
+    /// These users in a cluster with so many databases.
+    #[must_use]
+    pub fn with_databases(mut self, databases: DatabaseCount) -> Users {
+        for user in self.by_name.values_mut() {
+            Arc::make_mut(user).databases = databases;
+        }
+        self.default = self.by_name[DEFAULT].clone();
+        self
+    }
+
+    /// The number of databases for which their rules are checked.
+    pub fn databases(&self) -> DatabaseCount {
+        self.default.databases
     }
 
     /// The user of this name.
@@ -76,6 +92,20 @@ impl User {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rules_that_name_16_databases_allow_all_only_while_there_are_no_more() {
+        let numbers = Vec::from_iter((0..16).map(|number| number.to_string()));
+        let line = format!("on nopass ~* +@all db={}", numbers.join(","));
+        let flushall = crate::Asked::of(&["FLUSHALL".into()]).unwrap();
+        for (count, has_all) in [(16, true), (17, false)] {
+            let users =
+                Users::new([("u", line.as_str())]).with_databases(DatabaseCount::nearest(count));
+            let user = users.find(b"u").unwrap();
+            assert_eq!(user.check(&flushall).is_ok(), has_all);
+            assert_eq!(user.may_read_all_databases(), has_all);
+        }
+    }
 
     #[test]
     fn without_users_everybody_may_do_everything() {

@@ -71,7 +71,12 @@ impl Cuts for Snapshots<'_> {
     }
 
     fn take(&self, wanted: &Wanted) -> Result<Cut> {
-        let request = Request::new(Method::POST, self.1.path).json(wanted);
+        let path = format!(
+            "{}?{}",
+            self.1.path,
+            mds_transfer::cut::KNOWS_MORE_DATABASES
+        );
+        let request = Request::new(Method::POST, path).json(wanted);
         let response = attempt(self.0, &request, self.1.take_pauses_ms)?;
         let response = response.map_err(|mut why| {
             if self.1.is_watched && !wanted.whatever_is_left {

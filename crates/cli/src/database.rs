@@ -20,8 +20,7 @@ const COUNT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Arguments of `database`.
 #[derive(Args, Debug)]
 pub struct DatabaseArgs {
-    /// Database number, 0 to 15; omit it to show all databases
-    #[arg(value_parser = clap::value_parser!(u8).range(0..=15))]
+    /// Database number; omit it to show all databases
     number: Option<u8>,
     /// Size limit, such as 500MB or 1.5GiB; above it the database evicts keys, or refuses writes
     #[arg(long, value_name = "SIZE", requires = "number", value_parser = size)]

@@ -52,7 +52,7 @@ pub(super) fn default_of(reply: &Reply) -> Keyspace {
 /// The option of the commands that name keys.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct KeyspaceArgs {
-    /// Database of the single-Redis port, 0 to 15, or `cluster` for the keys of the Cluster port
+    /// Number of a database of the single-Redis port, or `cluster` for the keys of the Cluster port
     /// [default: the cluster's, which is 0 if `start` has created it]
     #[arg(long, env = DB_VARIABLE, value_name = "DB")]
     pub(super) db: Option<Keyspace>,

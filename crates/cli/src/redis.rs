@@ -26,7 +26,7 @@ pub struct RedisArgs {
     /// The command and its arguments
     #[arg(required = true, allow_negative_numbers = true, value_name = "WORD")]
     words: Vec<OsString>,
-    /// Database of the single-Redis port, 0 to 15, or `cluster` for the keys of the Cluster port
+    /// Number of a database of the single-Redis port, or `cluster` for the keys of the Cluster port
     #[arg(long, env = DB_VARIABLE, value_name = "DB", default_value = "0")]
     db: Keyspace,
     /// Time to wait for the reply, in milliseconds; it also ends a blocking command

@@ -150,6 +150,8 @@ pub enum RingRequest {
     Planned(PlannedChange),
     /// Note values that a member's configuration has set, and users that agree with it.
     Declare(Vec<crate::state::Declaration>, Vec<crate::state::InForce>),
+    /// Raise the number of databases.
+    AddDatabases(crate::state::MoreDatabases),
 }
 
 impl RingRequest {

@@ -13,6 +13,7 @@ use mds_raft::state::{
     start_number_used,
 };
 pub use mds_raft::state::{MemberStage, MemberView};
+use mds_types::database::DatabaseCount;
 use mds_types::{
     ClusterConfig, ClusterId, Epoch, EpochFloors, EvictionPolicy, FeatureLevel, MemberInfo, NodeId,
     RequestId, Ring, RingStage, Rings, Topology, TopologyVersion,
@@ -64,6 +65,8 @@ pub struct ClusterView {
     pub volatile_databases: BTreeSet<u8>,
     /// The size limits that refuse writes and evict nothing, in bytes.
     pub size_caps: BTreeMap<u8, u64>,
+    /// How many databases there are.
+    pub databases: DatabaseCount,
     /// The cluster's settings.
     pub settings: crate::state::Settings,
     /// The keyspaces that are closed to clients while they are loaded.
@@ -303,6 +306,7 @@ impl ClusterView {
             bounds: BTreeMap::new(),
             volatile_databases: BTreeSet::new(),
             size_caps: BTreeMap::new(),
+            databases: DatabaseCount::BASE,
             former_clusters: Vec::new(),
             has_lost_members: false,
             lossy_changes: 0,

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use mds_types::PartitionId;
-use mds_types::database::PREFIX_BYTES;
+use mds_types::database::{SHORT_PREFIX_BYTES, database_of, prefix};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Bits of a key's hash in a cursor, at most.
@@ -81,6 +81,10 @@ pub fn database_cursor(key: &[u8]) -> u64 {
 
 /// The [`key_hash`] of a stored key.
 pub(crate) fn stored_key_hash(key: &[u8], is_in_database: bool, bits: u32) -> u64 {
-    let skipped = if is_in_database { PREFIX_BYTES } else { 0 };
+    let skipped = if is_in_database {
+        database_of(key).map_or(SHORT_PREFIX_BYTES, |database| prefix(database).len())
+    } else {
+        0
+    };
     key_hash(key.get(skipped..).unwrap_or_default(), bits)
 }

@@ -1,7 +1,7 @@
 //! Keyspaces that an import is filling. Nothing expires there, and scans of clients skip them.
 
 use mds_cluster::ClusterView;
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, database_of};
+use mds_types::database::{LIBRARIES, client_name, database_of};
 
 use crate::api::Now;
 
@@ -15,7 +15,7 @@ pub fn is_loading(view: &ClusterView, key: &[u8]) -> bool {
 
 /// Whether the prefixes of a load cover a stored key of one of its keyspaces.
 pub fn covers(prefixes: &[Vec<u8>], key: &[u8]) -> bool {
-    let name = database_of(key).map_or(key, |_| &key[PREFIX_BYTES..]);
+    let name = client_name(key);
     prefixes.is_empty() || prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 

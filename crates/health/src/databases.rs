@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use mds_protocol::Placement;
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::database::{DatabaseCount, slot_of_database};
 use mds_types::quorums::majority;
 use mds_types::slot::partition_of_slot;
 use mds_types::{NodeId, Ring, Version};
@@ -49,7 +49,10 @@ pub struct DatabaseOutlook {
 
 /// The databases of which these nodes hold anything, or may. `None` stands for a node without a
 /// report.
-pub fn databases_after_loss(survivors: &[Option<&Report>]) -> Vec<DatabaseOutlook> {
+pub fn databases_after_loss(
+    survivors: &[Option<&Report>],
+    count: DatabaseCount,
+) -> Vec<DatabaseOutlook> {
     let reports = || survivors.iter().flatten();
     let are_all_known = survivors
         .iter()
@@ -71,13 +74,14 @@ pub fn databases_after_loss(survivors: &[Option<&Report>]) -> Vec<DatabaseOutloo
             written_ms: head.map(|head| head.written_ms).filter(|ms| *ms > 0),
         })
     };
-    (0..DATABASE_COUNT).filter_map(outlook).collect()
+    count.all().filter_map(outlook).collect()
 }
 
 /// The databases that may be inconsistent if these nodes are taken out of a ring by force. While
 /// less than a majority of its replicas is lost, the others have all its batches between them.
 pub fn inconsistent_without<'a>(
     ring: &Ring,
+    count: DatabaseCount,
     lost: &BTreeSet<NodeId>,
     report_of: impl Fn(&NodeId) -> Option<&'a Report>,
 ) -> Vec<u8> {
@@ -88,11 +92,13 @@ pub fn inconsistent_without<'a>(
         let survivors = replicas.iter().filter(|node| !lost.contains(node));
         let reports: Vec<_> = survivors.map(&report_of).collect();
         let lost_count = replicas.len() - reports.len();
-        let mut outlooks = databases_after_loss(&reports).into_iter();
+        let is_inconsistent = |it: &DatabaseOutlook| it.database == *database && !it.consistent;
         lost_count >= majority(replicas.len() as u8).into()
-            && outlooks.any(|outlook| outlook.database == *database && !outlook.consistent)
+            && databases_after_loss(&reports, count)
+                .iter()
+                .any(is_inconsistent)
     };
-    (0..DATABASE_COUNT).filter(may_be_inconsistent).collect()
+    count.all().filter(may_be_inconsistent).collect()
 }
 
 /// `database 0`, or `databases 0, 1 and 2`. It names all of them.
@@ -131,7 +137,7 @@ mod tests {
     }
 
     fn is_consistent(one: &Report, other: &Report) -> bool {
-        let outlooks = databases_after_loss(&[Some(one), Some(other)]);
+        let outlooks = databases_after_loss(&[Some(one), Some(other)], DatabaseCount::BASE);
         assert_eq!(outlooks.len(), 1);
         outlooks[0].consistent
     }
@@ -139,7 +145,10 @@ mod tests {
     #[test]
     fn survivors_at_different_positions_continue_from_the_latest() {
         let ahead = survivor(true, 2, 90);
-        let outlooks = databases_after_loss(&[Some(&survivor(true, 1, 50)), Some(&ahead)]);
+        let outlooks = databases_after_loss(
+            &[Some(&survivor(true, 1, 50)), Some(&ahead)],
+            DatabaseCount::BASE,
+        );
         let expected = DatabaseOutlook {
             database: 3,
             consistent: true,
@@ -167,7 +176,7 @@ mod tests {
         let named = |lost_count: usize, report: &Report| {
             let members = ring.topology.members.iter().take(lost_count);
             let lost = members.map(|member| member.node).collect();
-            inconsistent_without(&ring, &lost, |_| Some(report))
+            inconsistent_without(&ring, DatabaseCount::BASE, &lost, |_| Some(report))
         };
         assert_eq!(named(2, &survivor(false, 1, 50)), [3]);
         assert!(named(1, &survivor(false, 1, 50)).is_empty());
@@ -181,7 +190,10 @@ mod tests {
             ..Report::default()
         };
         for unknown in [None, Some(&older)] {
-            let outlooks = databases_after_loss(&[Some(&survivor(true, 1, 50)), unknown]);
+            let outlooks = databases_after_loss(
+                &[Some(&survivor(true, 1, 50)), unknown],
+                DatabaseCount::BASE,
+            );
             assert_eq!(outlooks.len(), 16);
             assert!(outlooks.iter().all(|outlook| !outlook.consistent));
         }

@@ -12,7 +12,6 @@ use mds_dynamo::observe::condition::Condition;
 use mds_dynamo::observe::stats::CoreStats;
 use mds_storage::store::{DatabaseState, Ledger, PartitionState};
 use mds_types::NodeId;
-use mds_types::database::DATABASE_COUNT;
 
 use crate::{
     CompactionReport, CopyProgress, DatabaseReport, Disk, EpochTimes, RedisReplica, Report,
@@ -138,9 +137,7 @@ impl Report {
                 .map(database_report)
                 .collect(),
             omits_databases: core.databases.is_none(),
-            stalled_builds: (0..DATABASE_COUNT)
-                .filter(|database| stats.stalled_builds_mask >> database & 1 == 1)
-                .collect(),
+            stalled_builds: stats.stalled_builds.iter().collect(),
             lag_epochs: closed.0.saturating_sub(settled.0),
             lag_ms: core.epoch_times.lag_ms(settled, closed, core.now_ms),
             clock_ahead_ms: clock_steps as i64 * CLOCK_STEP_MS,

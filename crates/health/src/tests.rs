@@ -771,7 +771,7 @@ fn an_unfinished_import_is_not_well() {
     let mut scene = Scene::three();
     scene.view.load = Some(Load {
         id: 1,
-        databases: 0b1001,
+        databases: [0, 3].into_iter().collect(),
         has_cluster_keys: false,
         note: String::new(),
     });

@@ -11,7 +11,7 @@ use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_node::front::Errand;
 use mds_types::EvictionPolicy;
 use mds_types::RequestId;
-use mds_types::database::{DATABASE_COUNT, prefix};
+use mds_types::database::prefix;
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +75,7 @@ pub(super) async fn list(State(app): Shared) -> Response {
         bytes_max: view.limit_or_cap_of(database).map(|(bytes, _)| bytes),
         policy: view.limit_or_cap_of(database).map(|(_, policy)| policy),
     };
-    let databases = (0..DATABASE_COUNT).map(body).collect();
+    let databases = view.databases.all().map(body).collect();
     let default = Some(Keyspace::default_of(&view).to_string());
     reply::ok(&DatabasesBody { databases, default })
 }
@@ -105,10 +105,12 @@ pub(super) async fn set_default(State(app): Shared, body: Bytes) -> Handled {
 }
 
 pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: Bytes) -> Handled {
-    let Some(database) = number.parse().ok().filter(|it| *it < DATABASE_COUNT) else {
+    let count = app.database.view().databases;
+    let Some(database) = number.parse().ok().filter(|it| count.contains(*it)) else {
         let why = format!(
-            "there is no database `{}`: the databases are 0 to 15",
-            number.escape_debug()
+            "there is no database `{}`: the databases are 0 to {}",
+            number.escape_debug(),
+            count.last()
         );
         return Err(Refusal::new(StatusCode::NOT_FOUND, why));
     };
@@ -181,7 +183,7 @@ async fn key_count(app: &App, database: u8) -> Result<u64, Refusal> {
         return Ok(count.unsigned_abs());
     }
     // The sequencer does not know the number yet.
-    let prefix = Bytes::copy_from_slice(&prefix(database));
+    let prefix = Bytes::copy_from_slice(prefix(database));
     let partition = partition_of(&prefix, scan::partition_count(app)?);
     match app.ask(Op::Count { partition, prefix }, options()).await? {
         Outcome::Count(census) => Ok(census.keys),

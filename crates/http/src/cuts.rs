@@ -16,7 +16,6 @@ use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_node::snapshot::{ChangeQuery, Snapshot, SnapshotOp, SnapshotOutcome, Token};
 use mds_runtime::users_of;
 use mds_transfer::{Page, cut, wire};
-use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{PartitionId, Record, RequestId};
 use tokio::sync::SemaphorePermit;
@@ -121,6 +120,13 @@ fn bytes_estimate(app: &App, view: &ClusterView) -> u64 {
 async fn take(State(app): Shared, asker: Asker, request: Request) -> Handled {
     admit(&asker)?;
     let (parts, body) = request.into_parts();
+    let databases = app.database.view().databases;
+    if !databases.is_base() && parts.uri.query() != Some(cut::KNOWS_MORE_DATABASES) {
+        let why = format!(
+            "the cluster has {databases} databases: use the command line of 0.7.0 or later"
+        );
+        return Err(Refusal::new(StatusCode::CONFLICT, why));
+    }
     // A list of all 16,384 partitions is longer than other JSON bodies.
     let limit = ("request body", 256 * 1024);
     let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
@@ -152,7 +158,6 @@ pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
             flushes: token.flushes().collect(),
         }),
     };
-    let loading = (0..DATABASE_COUNT).filter(|it| taken.loading.includes(Some(*it)));
     let prefixes = taken.loading_prefixes.iter();
     cut::Cut {
         id: format!("{:016x}", taken.id),
@@ -160,7 +165,8 @@ pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
         flush_records: taken.flush_records.clone(),
         partitions: taken.partitions.iter().enumerate().map(partition).collect(),
         missing: taken.missing.iter().map(|it| it.0).collect(),
-        loading_databases: loading.collect(),
+        databases: taken.databases,
+        loading_databases: taken.loading.databases().iter().collect(),
         loading_cluster_keys: taken.loading.includes(None),
         loading_prefixes: prefixes
             .map(|prefix| cut::Text(prefix.clone().into()))

@@ -43,7 +43,7 @@ fn left_out(view: &ClusterView) -> Vec<String> {
             .as_ref()
             .is_some_and(|load| load.includes(*keyspace) && !load.is_handover())
     };
-    let closed = all_keyspaces().filter(is_closed);
+    let closed = all_keyspaces(view.databases).filter(is_closed);
     closed
         .map(|keyspace| format!("{part}{}", keyspace_name(keyspace)))
         .collect()

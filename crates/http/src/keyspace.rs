@@ -9,20 +9,23 @@ use std::str::FromStr;
 
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, Uri};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use mds_access::{Asked, User};
 use mds_cluster::ClusterView;
 use mds_cluster::state::DefaultKeyspace;
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, database_of, key_in};
+use mds_types::database::{DatabaseCount, LIBRARIES, database_of, key_in};
 
 use super::App;
 use super::middleware::Next;
 use super::query::Query;
-use super::reply::Refusal;
+use super::reply::{Refusal, bad_request};
 
 /// All responses have this header, with the value 0, if the default keyspace is database 0.
 pub const DEFAULT_DB_HEADER: &str = "x-mds-default-db";
+
+/// The responses to admitted requests have the number of databases in this header, unless it is 16.
+const DATABASES_HEADER: &str = "x-mds-databases";
 
 /// Adds the cluster's default keyspace to a request that names keys, and no keyspace.
 pub(super) async fn add_default(app: &App, mut request: Request, next: impl Next) -> Response {
@@ -36,6 +39,25 @@ pub(super) async fn add_default(app: &App, mut request: Request, next: impl Next
     response
         .headers_mut()
         .insert(DEFAULT_DB_HEADER, HeaderValue::from_static("0"));
+    response
+}
+
+/// Refuses a request for a keyspace that the cluster does not have.
+pub(super) async fn refuse_unknown(app: &App, request: Request, next: impl Next) -> Response {
+    let query = request
+        .uri()
+        .query()
+        .and_then(|query| Query::lenient(Some(query)).ok());
+    let databases = app.database.view().databases;
+    let mut response = match query.map(|query| Keyspace::named_in(&query, databases)) {
+        Some(Err(why)) => bad_request(why).into_response(),
+        _ => next.run(request).await,
+    };
+    if !databases.is_base() {
+        response
+            .headers_mut()
+            .insert(DATABASES_HEADER, databases.get().into());
+    }
     response
 }
 
@@ -81,11 +103,27 @@ impl Keyspace {
         }
     }
 
+    /// The keyspace with a name, in a cluster with so many databases.
+    fn among(databases: DatabaseCount, text: &str) -> Result<Keyspace, String> {
+        match text.parse() {
+            Ok(number) if databases.contains(number) => Ok(Keyspace::Database(number)),
+            _ if text == "cluster" => Ok(Keyspace::Cluster),
+            _ => Err(format!(
+                "it must be a database from 0 to {}, or `cluster` for the keys of the Cluster port",
+                databases.last()
+            )),
+        }
+    }
+
     /// The keyspace that a query names, if it names one.
     pub(super) fn of(query: &Query) -> Result<Option<Keyspace>, String> {
+        Keyspace::named_in(query, DatabaseCount::MAX)
+    }
+
+    fn named_in(query: &Query, databases: DatabaseCount) -> Result<Option<Keyspace>, String> {
         let parse = |bytes| {
             let text = String::from_utf8_lossy(bytes);
-            text.parse().map_err(|why| format!("db is `{text}`: {why}"))
+            Keyspace::among(databases, &text).map_err(|why| format!("db is `{text}`: {why}"))
         };
         query.bytes("db").map(parse).transpose()
     }
@@ -129,14 +167,7 @@ impl FromStr for Keyspace {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Keyspace, String> {
-        match text.parse() {
-            Ok(number) if number < DATABASE_COUNT => Ok(Keyspace::Database(number)),
-            _ if text == "cluster" => Ok(Keyspace::Cluster),
-            _ => Err(format!(
-                "it must be a database from 0 to {}, or `cluster` for the keys of the Cluster port",
-                DATABASE_COUNT - 1
-            )),
-        }
+        Keyspace::among(DatabaseCount::MAX, text)
     }
 }
 

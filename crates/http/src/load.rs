@@ -18,7 +18,7 @@ use mds_exec::{Loaded, Program};
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_transfer::wire;
 use mds_types::RequestId;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::DatabaseCount;
 
 use super::access::Asker;
 use super::query::Query;
@@ -69,21 +69,19 @@ impl ServedLoads {
 fn body_of(load: &Load) -> wire::Load {
     wire::Load {
         id: load.id,
-        databases: (0..DATABASE_COUNT)
-            .filter(|it| load.includes(Some(*it)))
-            .collect(),
+        databases: load.databases.iter().collect(),
         cluster_keys: load.has_cluster_keys,
         note: load.note.clone(),
     }
 }
 
-fn load_of(body: wire::Load) -> Result<Load, Refusal> {
-    if body.databases.iter().any(|it| *it >= DATABASE_COUNT) {
-        return Err(bad_request("the databases are 0 to 15"));
+fn load_of(body: wire::Load, count: DatabaseCount) -> Result<Load, Refusal> {
+    if let Some(last) = body.databases.iter().max() {
+        count.check((*last).into()).map_err(bad_request)?;
     }
     Ok(Load {
         id: body.id,
-        databases: body.databases.iter().fold(0, |all, it| all | 1 << it),
+        databases: body.databases.into_iter().collect(),
         has_cluster_keys: body.cluster_keys,
         note: body.note,
     })
@@ -149,6 +147,7 @@ pub(super) async fn show(State(app): Shared) -> Handled {
         has_prefixes: true,
         has_flush: true,
         has_handover: true,
+        databases: view.databases,
     }))
 }
 
@@ -156,8 +155,17 @@ pub(super) async fn change(State(app): Shared, asker: Asker, body: Bytes) -> Han
     admit(&asker)?;
     let change: wire::Change = serde_json::from_slice(&body)
         .map_err(|error| bad_request(format!("the body is not a change of the load: {error}")))?;
-    let was = change.was.clone().map(load_of).transpose()?;
-    let becomes = change.becomes.clone().map(load_of).transpose()?;
+    let count = app.database.view().databases;
+    let was = change
+        .was
+        .clone()
+        .map(|load| load_of(load, count))
+        .transpose()?;
+    let becomes = change
+        .becomes
+        .clone()
+        .map(|load| load_of(load, count))
+        .transpose()?;
     let request = match (was, becomes.clone()) {
         (was, becomes) if change.prefixes.is_empty() => RingRequest::SetLoad { was, becomes },
         (None, Some(load)) => RingRequest::BeginPrefixLoad(load, change.prefixes),
@@ -235,7 +243,8 @@ pub(super) async fn flush(State(app): Shared, asker: Asker, request: Request) ->
     admit(&asker)?;
     let query = Query::strict(request.uri().query(), &["load", "database"])?;
     let id = named_in(&app, &query).await?;
-    let database = query.number("database", 0, u64::from(DATABASE_COUNT) - 1)?;
+    let last = app.database.view().databases.last();
+    let database = query.number("database", 0, last.into())?;
     let (Some(id), Some(database)) = (id, database.map(|number| number as u8)) else {
         return Err(bad_request("load or database is missing"));
     };

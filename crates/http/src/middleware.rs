@@ -31,6 +31,7 @@ pub(super) async fn run(
     let app = &app;
     let next = |request| handler.run(request);
     let next = |request| unsupported::refuse(request, next);
+    let next = |request| keyspace::refuse_unknown(app, request, next);
     let next = |request| access::guard(app, request, next);
     let next = |request| keyspace::add_default(app, request, next);
     let next = |request| site::guard(app, request, next);

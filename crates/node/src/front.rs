@@ -16,6 +16,7 @@ use bytes::{Bytes, BytesMut};
 use mds_access::User;
 use mds_cluster::state::Access;
 use mds_types::NodeId;
+use mds_types::database::DatabaseCount;
 
 use crate::activity::{Activity, Topic};
 use crate::api::{Now, Op, Outcome, RequestError, Submit, Tag};
@@ -380,7 +381,7 @@ pub trait Frontend {
     fn on_changes(&mut self, report: ChangeReport);
 
     /// Who may do what has changed.
-    fn on_users(&mut self, access: &Arc<Access>);
+    fn on_users(&mut self, access: &Arc<Access>, databases: DatabaseCount);
 
     /// A client has shown a certificate of the cluster's authority, made out to this name.
     fn on_certificate(&mut self, conn: u64, name: &str);

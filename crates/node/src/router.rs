@@ -25,7 +25,8 @@ use mds_types::database::database_of;
 use mds_types::{NodeId, Quorum, planted};
 
 use crate::api::{
-    FRONT_RESP, Load, Now, Op, Request, RequestError, RequestOptions, ScriptSettings, Submit, Tag,
+    FRONT_RESP, Load, Now, Op, Outcome, Request, RequestError, RequestOptions, ScriptSettings,
+    Submit, Tag,
 };
 use crate::keyspace::{Wait, WaitId};
 use crate::layers::Layers;
@@ -85,9 +86,7 @@ impl Submit for Node {
                 (key, None, None, OpKind::Delete)
             }
             Op::Flush { database, .. } => {
-                if let Some(flushes) = core.stats.database_flushes.get_mut(usize::from(database)) {
-                    *flushes += 1;
-                }
+                core.stats.database_flushes.0[usize::from(database)] += 1;
                 return layers.submit(core, now, request, tag);
             }
             Op::Pipeline { database, ops } => {
@@ -408,14 +407,19 @@ impl Layers {
                 deadline_ns,
             ),
             Op::Keys(listing) => core.begin_listing(self, now, &listing, options, tag, deadline_ns),
+            Op::Count { partition, prefix }
+                if self.sequencers.holds_nothing_of(&prefix, partition) =>
+            {
+                let nothing = Ok(Outcome::Count(mds_types::Census::default()));
+                self.finish(core, now, now.mono_ns, OpKind::Scan, tag, nothing);
+                Ok(())
+            }
             Op::Count { partition, prefix } => {
                 core.begin_count(self, now, partition, prefix, tag, deadline_ns)
             }
             Op::StatusPoll(poll) => core.begin_poll(self, now, &poll, tag, deadline_ns),
             Op::Snapshot(op) => self.begin_snapshot(core, now, &op, tag, deadline_ns),
-            Op::Flush { database, .. } | Op::Size { database } => Err(RequestError::BadRequest(
-                format!("there is no database {database}"),
-            )),
+            Op::Flush { .. } | Op::Size { .. } => unreachable!("a sequencer runs them"),
             Op::Put { .. } | Op::Delete { .. } | Op::Pipeline { .. } => {
                 unreachable!("plain writes and pipelines have their own routes")
             }

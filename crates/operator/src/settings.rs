@@ -53,6 +53,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("io_threads", Number(0..=64)),
     ("resp_idle_timeout_ms", Number(0..=365 * DAY_MS)),
     ("resp_untaken_bytes_max", Number(1 << 20..=1 << 40)),
+    ("databases", Number(1..=256)),
     ("notify_keyspace_events", Letters("g$lshzxetdnKEmA")),
     ("http_connections_max", Number(1..=1 << 20)),
     ("http_requests_max", Number(1..=1 << 20)),

@@ -31,6 +31,7 @@ use mds_node::front::{
 use mds_node::memory::Memory;
 use mds_node::wire::{News, Publish};
 use mds_types::NodeId;
+use mds_types::database::DatabaseCount;
 
 use crate::codec::Command;
 use crate::commands;
@@ -330,7 +331,7 @@ impl Frontend for RespFront {
         (input, layout): (&mut BytesMut, Layout),
         core: &mut dyn Submit,
     ) {
-        self.take_users(&core.view().access);
+        self.take_users(&core.view().access, core.view().databases);
         let Some(&key) = self.by_id.get(&conn) else {
             input.clear();
             return;
@@ -411,8 +412,8 @@ impl Frontend for RespFront {
         }
     }
 
-    fn on_users(&mut self, access: &Arc<mds_cluster::state::Access>) {
-        self.take_users(access);
+    fn on_users(&mut self, access: &Arc<mds_cluster::state::Access>, databases: DatabaseCount) {
+        self.take_users(access, databases);
     }
 
     /// Who has a certificate needs no password. One that names no user names nobody.

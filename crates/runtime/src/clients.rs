@@ -198,7 +198,9 @@ impl DataLoop {
         }
         let view = latest.clone();
         drop(latest);
-        self.front.borrow_mut().on_users(&view.access);
+        self.front
+            .borrow_mut()
+            .on_users(&view.access, view.databases);
         self.core.borrow_mut().on_view(view);
     }
 

@@ -14,7 +14,6 @@ use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
 use mds_storage::store::salvage::{Engines, Salvage};
 use mds_storage::store::{Store, StoreOptions, StoreReader, salvage};
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_types::{ClusterId, IncarnationId, NodeId};
 use tokio::runtime::Builder;
 use tokio::sync::{oneshot, watch};
@@ -128,7 +127,6 @@ impl StoreOpener {
                 ..self.options
             },
             reserve,
-            sequences: (0..DATABASE_COUNT).map(slot_of_database).collect(),
             is_cancelled: &|| *self.stopped.borrow(),
         };
         let salvaged = salvage

@@ -358,7 +358,7 @@ impl NodeHandle {
 
     /// What this replica holds of the databases; none until the store is open.
     pub fn databases(&self) -> Option<Vec<mds_storage::store::DatabaseState>> {
-        self.reader.get().map(StoreReader::databases)
+        Some(self.reader.get()?.databases(self.view().databases))
     }
 
     /// The files of the epoch index, by epoch; none until the store is open.

@@ -151,7 +151,10 @@ pub(super) async fn view_task(shared: Rc<DataLoop>, mut views: watch::Receiver<A
             }
         }
         shared.end_refused(&view);
-        shared.front.borrow_mut().on_users(&view.access);
+        shared
+            .front
+            .borrow_mut()
+            .on_users(&view.access, view.databases);
         shared.core.borrow_mut().on_view(view);
         shared.schedule_flush();
         if views.changed().await.is_err() {

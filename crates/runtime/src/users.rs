@@ -13,9 +13,9 @@ pub fn users_of(view: &ClusterView) -> Arc<Users> {
         static LATEST: RefCell<(Arc<Access>, Arc<Users>)> = RefCell::default();
     }
     LATEST.with_borrow_mut(|(access, users)| {
-        if !Arc::ptr_eq(access, &view.access) {
+        if !Arc::ptr_eq(access, &view.access) || users.databases() != view.databases {
             *access = view.access.clone();
-            *users = Arc::new(Users::new(&access.users));
+            *users = Arc::new(Users::new(&access.users).with_databases(view.databases));
         }
         users.clone()
     })

@@ -364,6 +364,7 @@ mod tests {
             missing: Vec::new(),
             loading_databases: Vec::new(),
             loading_cluster_keys: false,
+            databases: Default::default(),
             loading_prefixes: Vec::new(),
             flush_records: Default::default(),
         };

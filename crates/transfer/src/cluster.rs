@@ -146,7 +146,7 @@ pub fn scan_prefix(
 ) -> Result<()> {
     let start = stored_key(keyspace, start);
     let count = records.partition_count();
-    let own = keyspace.map(|database| partition_of(&prefix(database), count).0);
+    let own = keyspace.map(|database| partition_of(prefix(database), count).0);
     for partition in own.map_or(0..count, |own| own..own + 1) {
         let mut after = before(&start);
         loop {

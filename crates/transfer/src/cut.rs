@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_types::NodeId;
 use mds_types::changes::{Change, ChangePage, Frontier};
+use mds_types::database::DatabaseCount;
 use mds_types::flush::FlushRecord;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,10 @@ pub struct Source {
     pub bytes_estimate: u64,
 }
 
+/// The query with which a client of `POST /v1/cuts` says that it knows the databases from 16 on.
+/// The command line of 0.6.0 would take their keys for those of the Cluster port.
+pub const KNOWS_MORE_DATABASES: &str = "databases=all";
+
 /// The body of `POST /v1/cuts`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -63,6 +68,9 @@ pub struct Cut {
     pub partitions: Vec<CutPartition>,
     /// The partitions without any replica. Empty unless `whatever_is_left` was set.
     pub missing: Vec<u16>,
+    /// The number of databases.
+    #[serde(default, skip_serializing_if = "DatabaseCount::is_base")]
+    pub databases: DatabaseCount,
     /// The databases that an import is filling. Their records are left out.
     pub loading_databases: Vec<u8>,
     /// Whether the same applies to the keys of the Cluster port.

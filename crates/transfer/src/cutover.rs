@@ -238,7 +238,8 @@ fn compare(session: &Session<'_>, masters: &mut [Master], options: Options) -> R
     for _ in 0..QUIET_TRIES {
         let before = activity(session, masters)?;
         catch_up_all(session, masters)?;
-        let (records, rules) = (session.records(), session.note().rules());
+        let records = session.records();
+        let rules = session.rules()?;
         let mut verifier = Verifier::new(records, Some(session), rules, masters);
         match options.compares_all || is_rescanned(session) {
             true => verifier.compare_all(&mut |_| ())?,

@@ -15,7 +15,7 @@
 //! 3. A handover that fails or is interrupted before the promotion lifts its fence.
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, HANDOVER_NOTE_PREFIX};
+use mds_types::database::HANDOVER_NOTE_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::has_prefix;
@@ -93,6 +93,7 @@ struct Note {
 #[derive(Clone)]
 struct Fence {
     id: u64,
+    databases: Vec<u8>,
     note: Note,
 }
 
@@ -103,7 +104,11 @@ impl Fence {
         };
         let note = load.note.strip_prefix(HANDOVER_NOTE_PREFIX);
         match note.and_then(|note| serde_json::from_str(note).ok()) {
-            Some(note) => Ok(Some(Fence { id: load.id, note })),
+            Some(note) => Ok(Some(Fence {
+                id: load.id,
+                databases: load.databases,
+                note,
+            })),
             None => refuse("an import or a restore is in progress: see `mydatastore status`"),
         }
     }
@@ -111,7 +116,7 @@ impl Fence {
     fn load(&self) -> Load {
         Load {
             id: self.id,
-            databases: (0..DATABASE_COUNT).collect(),
+            databases: self.databases.clone(),
             cluster_keys: false,
             note: format!("{HANDOVER_NOTE_PREFIX}{}", serde_json::json!(self.note)),
         }
@@ -234,6 +239,7 @@ impl Handover<'_> {
         let replication_id = self.catch_up()?;
         Ok(Fence {
             id: id_from(self.seed),
+            databases: self.cluster.state()?.databases.all().collect(),
             note: Note {
                 stage: Stage::Fenced,
                 target: self.target.clone(),
@@ -388,7 +394,7 @@ impl Handover<'_> {
     /// The link sends only the indexes that a replica may be able to hold.
     fn check_indexes(&mut self, records: &Live<'_>) -> Result<()> {
         let mut own = Vec::new();
-        for database in 0..DATABASE_COUNT {
+        for database in self.cluster.state()?.databases.all() {
             own.extend(indexes_of(records, Some(database))?);
         }
         if own.is_empty() {
@@ -413,7 +419,7 @@ impl Handover<'_> {
     /// deletes of all other databases to it.
     fn check_documents(&mut self, records: &Live<'_>, index: &Index) -> Result<()> {
         for prefix in index.prefixes() {
-            for database in 1..DATABASE_COUNT {
+            for database in 1..=self.cluster.state()?.databases.last() {
                 if has_prefix(records, (Some(database), &prefix), 0)? {
                     return refuse(format!(
                         "database {database} has keys with a prefix of {index}, which Redis may \
@@ -476,8 +482,12 @@ impl Handover<'_> {
         self.check_indexes(&records)?;
         let losses = self.losses()?;
         let compares_all = self.comparison == Comparison::All || self.needs_full_comparison()?;
+        let rules = Rules {
+            databases: self.cluster.state()?.databases,
+            ..Rules::default()
+        };
         let replicas = std::slice::from_mut(self.replica);
-        let mut verifier = Verifier::new(records, None, Rules::default(), replicas);
+        let mut verifier = Verifier::new(records, None, rules, replicas);
         if compares_all {
             verifier.compare_all(&mut |_| ())?;
         } else {

@@ -117,7 +117,7 @@ impl<'a> Rescan<'a> {
             Some(indexes) if is_pass || indexes != self.indexes => indexes,
             _ => return Ok(()),
         };
-        for (database, keyspace) in self.rules.mapping.pairs() {
+        for (database, keyspace) in self.rules.pairs() {
             self.importer.select(database);
             for own in indexes_of(&self.session.records(), keyspace)? {
                 let own = Index { database, ..own };
@@ -146,7 +146,7 @@ impl<'a> Rescan<'a> {
             watcher(this)
         };
         let records = self.session.records();
-        for (database, keyspace) in self.rules.mapping.pairs() {
+        for (database, keyspace) in self.rules.pairs() {
             scan_keyspace(&records, keyspace, |page| {
                 let keys = page.iter().map(|record| client_key(&record.key));
                 let gone = master.missing(database, keys)?;

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_types::PartitionId;
-use mds_types::database::HANDOVER_NOTE_PREFIX;
+use mds_types::database::{DatabaseCount, HANDOVER_NOTE_PREFIX};
 use mds_types::limits::SLOT_COUNT;
 use mds_types::slot::slots_of;
 use serde::{Deserialize, Serialize};
@@ -181,8 +181,9 @@ pub struct Note {
 
 impl Note {
     /// The choices of the command that follows the source.
-    pub fn rules(&self) -> Rules {
+    pub fn rules(&self, databases: DatabaseCount) -> Rules {
         Rules {
+            databases,
             mapping: self.mapping,
             prefixes: self.follow.prefixes.clone(),
             skip: self.follow.skip.clone(),
@@ -282,6 +283,14 @@ impl<'a> Session<'a> {
             note,
             is_resumed: true,
         }))
+    }
+
+    /// The rules with which it has begun.
+    ///
+    /// # Errors
+    /// The cluster is unavailable.
+    pub fn rules(&self) -> Result<Rules> {
+        Ok(self.note.rules(self.cluster.state()?.databases))
     }
 
     /// Begins an import, or resumes the one with the same fingerprint. The stage is then

@@ -140,7 +140,7 @@ impl<'a> Verifier<'a> {
             }
         }
         let records = self.records;
-        for (database, keyspace) in self.rules.mapping.pairs() {
+        for (database, keyspace) in self.rules.pairs() {
             scan_keyspace(&records, keyspace, |page| {
                 self.compare_if_missing(database, &page)?;
                 progress(&self.report);
@@ -193,7 +193,7 @@ impl<'a> Verifier<'a> {
     pub(crate) fn compare_sample(&mut self, count: usize) -> Result<()> {
         for master in 0..self.masters.len() {
             for database in self.masters[master].databases()? {
-                let Some(keyspace) = self.rules.mapping.keyspace_of(database) else {
+                let Some(keyspace) = self.rules.keyspace_of(database) else {
                     continue;
                 };
                 self.masters[master].select(database)?;
@@ -215,7 +215,7 @@ impl<'a> Verifier<'a> {
     /// would miss a database that it lacks.
     pub(crate) fn look_for_first_keys(&mut self, count: usize) -> Result<()> {
         let records = self.records;
-        for (database, keyspace) in self.rules.mapping.pairs() {
+        for (database, keyspace) in self.rules.pairs() {
             scan_keyspace(&records, keyspace, |page| {
                 self.compare_if_missing(database, &page[..page.len().min(count)])?;
                 Ok(ControlFlow::Break(()))
@@ -249,7 +249,7 @@ impl<'a> Verifier<'a> {
                 false
             }
         });
-        let Some(keyspace) = self.rules.mapping.keyspace_of(database) else {
+        let Some(keyspace) = self.rules.keyspace_of(database) else {
             return Ok(());
         };
         // For each key that differs: the first look at it, and whether all others were the same.

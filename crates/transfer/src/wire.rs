@@ -7,6 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use mds_exec::{LoadBatch, Loaded, Program};
 use mds_types::Record;
 use mds_types::changes::{self, ChangePage, PARTITIONS_MAX};
+use mds_types::database::DatabaseCount;
 use serde::{Deserialize, Serialize};
 
 use crate::{Keyspace, Page};
@@ -48,6 +49,9 @@ pub struct State {
     pub load: Option<Load>,
     /// The number of partitions.
     pub partition_count: u16,
+    /// The number of databases. Older nodes omit it.
+    #[serde(default)]
+    pub databases: DatabaseCount,
     /// This node's limit on the size of a value.
     pub value_bytes_max: usize,
     /// Its limit on the size of an element in a database, if databases take large values.

@@ -10,7 +10,7 @@ use mds_commands::{Events, Found, Growth, PageCache, Reply, Shortage, Sizes, Sou
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
 use mds_testdb::MemoryDatabase;
 use mds_testkit::allocations::elsewhere;
-use mds_types::database::{client_key, database_of};
+use mds_types::database::{DatabaseCount, client_key, database_of};
 use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::random::SplitMix64;
 use mds_types::{Hlc, NodeId, PartitionId, Record, Version};
@@ -270,6 +270,7 @@ impl Cluster for Fake {
             has_prefixes: true,
             has_flush: true,
             has_handover: true,
+            databases: DatabaseCount::BASE,
         })
     }
 

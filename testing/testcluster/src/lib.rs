@@ -10,6 +10,7 @@ use bytes::Bytes;
 use mds_transfer::digest::{Digest, Summary};
 use mds_transfer::export::Export;
 use mds_transfer::*;
+use mds_types::database::DatabaseCount;
 
 pub use self::fake::{Fake, Inner, NOW_MS};
 
@@ -35,7 +36,11 @@ pub fn plan(mapping: Mapping) -> Plan {
         source: "a file".to_owned(),
         fingerprint: "1".to_owned(),
         mapping,
-        keyspaces: mapping.pairs().into_iter().map(|(_, it)| it).collect(),
+        keyspaces: mapping
+            .pairs(DatabaseCount::BASE)
+            .into_iter()
+            .map(|(_, it)| it)
+            .collect(),
         replaces: false,
         seed: 1,
         scope: None,
@@ -69,7 +74,7 @@ pub fn imported(file: &[u8]) -> Fake {
 
 pub fn export(records: &dyn Records, sink: &mut dyn Sink) -> Result<()> {
     let databases = Mapping::All
-        .pairs()
+        .pairs(DatabaseCount::BASE)
         .into_iter()
         .map(|(number, it)| (it, number));
     let export = Export {

@@ -11,7 +11,7 @@ use mds_transfer::{
     Error, Index, Keyspace, Page, Piece, Records, Result, Sink, bad_input, indexes_of,
     keyspace_name, refuse, shown, stored_key,
 };
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, prefix};
+use mds_types::database::{LIBRARIES, behind_keys, client_key, database_of, prefix};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, FeatureLevel, Record};
@@ -124,7 +124,7 @@ impl<'a> Contents<'a> {
 
     /// The partitions that hold a keyspace.
     pub(super) fn partitions_of(&self, keyspace: Keyspace) -> Range<u16> {
-        let own = keyspace.map(|database| self.partition_of(&prefix(database)));
+        let own = keyspace.map(|database| self.partition_of(prefix(database)));
         own.map_or(0..self.manifest.partition_count(), |own| own..own + 1)
     }
 
@@ -201,9 +201,7 @@ impl<'a> Contents<'a> {
                 };
                 // A database lies among the keys of the Cluster port.
                 if let (None, Some(database)) = (keyspace, database_of(key)) {
-                    let mut behind = prefix(database);
-                    behind[PREFIX_BYTES - 1] += 1;
-                    moved = layers.seek(&behind);
+                    moved = layers.seek(&behind_keys(database));
                     continue;
                 }
                 let is_closed = is_partly_closed && self.manifest.lacks(keyspace, &client_key(key));

@@ -6,8 +6,6 @@
 //!
 //! **Invariant**: the backup with the difference applied equals a full read of the snapshot.
 
-use std::collections::BTreeMap;
-
 use mds_commands::{flush_marker_key, is_marker};
 use mds_transfer::Result;
 use mds_transfer::changes::{ChangeReader, PartitionRead, Visitor};
@@ -18,9 +16,10 @@ use mds_types::database::client_key;
 use mds_types::{Record, planted};
 
 use super::data_file::Summary;
-use super::events::CLUSTER_PORT;
+use super::events::numbered_flushes;
 use super::layers::Layers;
 use super::manifest::Partition;
+use super::manifest::{CLUSTER_PORT, number_of};
 use super::repeats::Repeats;
 use super::tally::Tally;
 
@@ -97,15 +96,15 @@ impl<'a> Differ<'a> {
         }
         let mut tally = found.tally;
         tally.expire(at_ms);
-        let flushes = part.tracking.iter();
-        let flushes = flushes.flat_map(|tracking| tracking.flushes.clone());
+        let mut flushes = numbered_flushes(part.tracking.iter());
         let cluster_port_flush = found.cluster_port_flush.map(|stamp| (CLUSTER_PORT, stamp));
-        let flushes = BTreeMap::from_iter(flushes.chain(cluster_port_flush));
+        flushes.extend(cluster_port_flush);
         let mut flush_records = self.cut.flush_records.clone();
-        flush_records.retain(|database, _| flushes.contains_key(database));
+        flush_records.retain(|database, _| flushes.contains_key(&number_of(Some(*database))));
         let is_counted = found.is_full_read && !is_rest;
         let state = Partition {
             taken_at_ms: at_ms,
+            databases: self.cut.databases,
             keys: tally.keys(),
             record_bytes: tally.record_bytes(),
             is_estimated: !is_counted && !tally.is_whole(at_ms),

@@ -3,18 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use mds_commands::flush_marker_key;
-use mds_transfer::cut::{Cut, Cuts, Query, Text};
+use mds_transfer::cut::{Cut, Cuts, Query, Text, Tracking};
 use mds_transfer::{Keyspace, Result};
 use mds_types::Hlc;
 use mds_types::changes::is_absent;
+use mds_types::database::DatabaseCount;
 use mds_types::flush::{FlushCommand, FlushRecord, FlushScope};
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
-use super::manifest::{all_keyspaces, gap_of, name_of};
-
-/// The number under which the last flush of the Cluster port stands among those of the databases.
-pub(super) const CLUSTER_PORT: u8 = 16;
+use super::manifest::{CLUSTER_PORT, all_keyspaces, gap_of, name_of, number_of};
 
 /// A keyspace that loses this part of its keys within this time, and this many at least, has had a
 /// mass deletion.
@@ -108,7 +106,10 @@ pub struct Outline {
     pub(super) at_ms: u64,
     pub(super) keys: BTreeMap<String, u64>,
     pub(super) is_estimated: bool,
-    pub(super) flushes: BTreeMap<u8, u64>,
+    #[serde(default, skip_serializing_if = "DatabaseCount::is_base")]
+    pub(super) databases: DatabaseCount,
+    /// By the [`number_of`] their keyspace.
+    pub(super) flushes: BTreeMap<u16, u64>,
     /// The records of those among them that have an ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) flush_records: BTreeMap<u8, FlushRecord>,
@@ -125,10 +126,11 @@ impl Outline {
     /// The cluster has failed.
     pub fn of_cut(cuts: &dyn Cuts, cut: &Cut, keys: &BTreeMap<Keyspace, u64>) -> Result<Outline> {
         let tracked = cut.partitions.iter().flat_map(|part| &part.tracking);
-        let mut flushes = BTreeMap::from_iter(tracked.flat_map(|part| part.flushes.clone()));
+        let mut flushes = numbered_flushes(tracked);
         flushes.extend(cluster_port_flush(cuts, cut)?.map(|stamp| (CLUSTER_PORT, stamp)));
         Ok(Outline {
             at_ms: cut.at_ms,
+            databases: cut.databases,
             keys: keys
                 .iter()
                 .map(|(keyspace, count)| (name_of(*keyspace), *count))
@@ -141,17 +143,16 @@ impl Outline {
     }
 
     pub(super) fn last_flush(&self, keyspace: Keyspace) -> Option<LastFlush> {
-        let number = keyspace.unwrap_or(CLUSTER_PORT);
         Some(LastFlush {
-            stamp: *self.flushes.get(&number)?,
-            record: self.flush_records.get(&number).copied(),
+            stamp: *self.flushes.get(&number_of(keyspace))?,
+            record: keyspace.and_then(|database| self.flush_records.get(&database).copied()),
         })
     }
 
     /// The last flushes of these keyspaces, or of all if none is named.
     pub(super) fn last_flushes(&self, named: &[Keyspace]) -> BTreeMap<Keyspace, LastFlush> {
-        let wanted =
-            all_keyspaces().filter(|keyspace| named.is_empty() || named.contains(keyspace));
+        let wanted = all_keyspaces(self.databases)
+            .filter(|keyspace| named.is_empty() || named.contains(keyspace));
         wanted
             .filter_map(|keyspace| Some((keyspace, self.last_flush(keyspace)?)))
             .collect()
@@ -164,6 +165,16 @@ impl Outline {
     pub(super) fn key_count(&self) -> u64 {
         self.keys.values().copied().fold(0, u64::saturating_add)
     }
+}
+
+/// The flushes of the databases in these partitions, by their [`number_of`].
+pub(super) fn numbered_flushes<'a>(
+    parts: impl Iterator<Item = &'a Tracking>,
+) -> BTreeMap<u16, u64> {
+    parts
+        .flat_map(|part| part.flushes.clone())
+        .map(|(database, stamp)| (number_of(Some(database)), stamp))
+        .collect()
 }
 
 /// The timestamp of the marker of a flush, while the cluster has not collected it.
@@ -205,7 +216,7 @@ impl Watch {
     }
 
     pub(super) fn see(&mut self, now: &Outline) {
-        for keyspace in all_keyspaces() {
+        for keyspace in all_keyspaces(now.databases) {
             if let Some(event) = self.event_in(keyspace, now) {
                 self.add(event);
             }

@@ -7,7 +7,7 @@ use jiff::tz::Offset;
 use mds_transfer::cut::Text;
 use mds_transfer::mark::Mark;
 use mds_transfer::{Keyspace, Result, bad_input, keyspace_name, shown};
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::{BASE_DATABASES, DatabaseCount};
 use mds_types::flush::FlushRecord;
 use mds_types::limits::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,9 @@ pub struct Manifest {
 pub(super) struct Partition {
     /// The instant of its cut. Zero if it could not be read.
     pub(super) taken_at_ms: u64,
+    /// The number of databases in that cut.
+    #[serde(default, skip_serializing_if = "DatabaseCount::is_base")]
+    pub(super) databases: DatabaseCount,
     /// The keys that clients saw, by keyspace.
     pub(super) keys: BTreeMap<String, u64>,
     /// The length of the keys and values of its records.
@@ -86,10 +89,9 @@ pub(super) struct Partition {
     /// Whether `keys` and `record_bytes` are estimates.
     #[serde(default)]
     pub(super) is_estimated: bool,
-    /// The timestamp of the last flush of each database, and of the Cluster port under
-    /// [`CLUSTER_PORT`](super::events::CLUSTER_PORT).
+    /// The timestamp of the last flush of each keyspace, by its [`number_of`].
     #[serde(default)]
-    pub(super) flushes: BTreeMap<u8, u64>,
+    pub(super) flushes: BTreeMap<u16, u64>,
     /// The records of those among them that have an ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) flush_records: BTreeMap<u8, FlushRecord>,
@@ -151,9 +153,29 @@ pub(super) fn name_of(keyspace: Keyspace) -> String {
     keyspace.map_or(CLUSTER.to_owned(), |it| it.to_string())
 }
 
-/// The 16 databases, and then the Cluster port.
-pub fn all_keyspaces() -> impl Iterator<Item = Keyspace> {
-    (0..DATABASE_COUNT).map(Some).chain([None])
+/// So many databases, and then the Cluster port.
+pub fn all_keyspaces(databases: DatabaseCount) -> impl Iterator<Item = Keyspace> {
+    databases.all().map(Some).chain([None])
+}
+
+/// The number under which the Cluster port stands among the databases, in flushes and in tallies.
+pub(super) const CLUSTER_PORT: u16 = 16;
+
+/// What is added there to the number of a database from 16 on.
+const OTHER_DATABASES: u16 = 1_000;
+
+pub(super) fn number_of(keyspace: Keyspace) -> u16 {
+    match keyspace {
+        None => CLUSTER_PORT,
+        Some(database @ ..BASE_DATABASES) => database.into(),
+        Some(database) => OTHER_DATABASES + u16::from(database),
+    }
+}
+
+/// The reverse of [`number_of`], if it is that of a database.
+pub(super) fn database_with(number: u16) -> Option<u8> {
+    let database = (number % OTHER_DATABASES) as u8;
+    (number_of(Some(database)) == number).then_some(database)
 }
 
 /// The gap of a backup that was taken while an import had closed this keyspace.
@@ -187,6 +209,7 @@ impl Partition {
         self.mark = None;
         self.partial_mark = state.partial_mark;
         self.tally = state.tally;
+        self.databases = state.databases;
         self.flushes = state.flushes;
         self.flush_records = state.flush_records;
     }
@@ -223,6 +246,7 @@ pub(super) fn outline_of(partitions: &[Partition], at_ms: u64, gaps: Vec<String>
             let total = outline.keys.entry(name.clone()).or_default();
             *total = total.saturating_add(*count);
         }
+        outline.databases = outline.databases.max(partition.databases);
         outline.flushes.extend(&partition.flushes);
         outline.flush_records.extend(&partition.flush_records);
         outline.is_estimated |= partition.is_estimated;
@@ -271,6 +295,18 @@ impl Manifest {
         Manifest { deltas, ..self }
     }
 
+    /// The number of databases that its cluster had.
+    pub fn databases(&self) -> DatabaseCount {
+        let of_base = self.partitions.iter().map(|partition| partition.databases);
+        let of_deltas = self.deltas.last().map(|delta| delta.outline.databases);
+        of_base.chain(of_deltas).max().unwrap_or_default()
+    }
+
+    /// Those databases, and then the Cluster port.
+    pub(super) fn keyspaces(&self) -> impl Iterator<Item = Keyspace> + use<> {
+        all_keyspaces(self.databases())
+    }
+
     pub(super) fn outline(&self) -> Outline {
         match self.deltas.last() {
             Some(last) => last.outline.clone(),
@@ -304,7 +340,7 @@ impl Manifest {
     /// Shows the keys that were closed. That is right only for an instant at which a restore had
     /// closed them, and had not changed them yet.
     pub fn show_closed_keys(&mut self) {
-        let closed = Vec::from_iter(all_keyspaces().map(gap_of));
+        let closed = Vec::from_iter(self.keyspaces().map(gap_of));
         self.gaps.retain(|gap| !closed.contains(gap));
         self.closed_prefixes.clear();
     }
@@ -315,7 +351,7 @@ impl Manifest {
         let mut prefixes = self.closed_prefixes.iter();
         let prefix = prefixes.find(|prefix| !prefix.0.starts_with(&[0]));
         let describe = |gap: &String| {
-            let keyspace = all_keyspaces().find(|keyspace| gap_of(*keyspace) == *gap);
+            let keyspace = self.keyspaces().find(|keyspace| gap_of(*keyspace) == *gap);
             match (keyspace, prefix) {
                 (Some(keyspace), Some(prefix)) => format!(
                     "the keys of {} that begin with {} are left out, because they were being \
@@ -358,7 +394,8 @@ impl Manifest {
     pub fn keys(&self) -> BTreeMap<Keyspace, u64> {
         let (keys, keyspaces) = (
             self.outline().keys,
-            all_keyspaces().filter(|keyspace| !self.lacks(*keyspace, &[])),
+            self.keyspaces()
+                .filter(|keyspace| !self.lacks(*keyspace, &[])),
         );
         let counts = keyspaces.filter_map(|it| Some((it, *keys.get(&name_of(it))?)));
         counts.filter(|(_, count)| *count > 0).collect()

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use mds_transfer::Keyspace;
+use mds_types::database::DatabaseCount;
 use serde::Serialize;
 
 use super::choose::Chooser;
@@ -57,7 +58,7 @@ pub fn steps(
             loaded,
         })
     };
-    all_keyspaces().filter_map(step).collect()
+    all_keyspaces(DatabaseCount::MAX).filter_map(step).collect()
 }
 
 impl Restore {
@@ -83,7 +84,7 @@ impl Restore {
             (self.keyspaces.is_empty() || self.keyspaces.contains_key(keyspace))
                 && manifest.lacks_some(*keyspace, &self.prefix)
         };
-        let spared = all_keyspaces().filter(|keyspace| !is_wanted(keyspace));
+        let spared = manifest.keyspaces().filter(|keyspace| !is_wanted(keyspace));
         let spared = Vec::from_iter(spared.map(gap_of));
         let mut gaps = manifest.gaps.iter().zip(manifest.described_gaps());
         let (_, described) = gaps.find(|(gap, _)| !spared.contains(gap))?;

@@ -31,7 +31,7 @@ use mds_types::database::{LIBRARIES, client_key};
 use mds_types::slot::{slot_of, tag_of_slot};
 use mds_types::{Body, Record};
 
-use super::manifest::{all_keyspaces, gap_of};
+use super::manifest::gap_of;
 use super::size_limits::SizeCheck;
 use super::{Contents, Host, Manifest, Names, data_file, skipped};
 
@@ -429,7 +429,7 @@ impl Restore {
         }
         let mut targets = self.keyspaces.clone();
         if targets.is_empty() {
-            targets.extend(all_keyspaces().map(|keyspace| (keyspace, keyspace)));
+            targets.extend(manifest.keyspaces().map(|keyspace| (keyspace, keyspace)));
         }
         let skips_damage = contents.losses().is_some();
         if !skips_damage {

@@ -9,22 +9,21 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_commands::is_page;
 use mds_types::Record;
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, database_of};
+use mds_types::database::{LIBRARIES, client_name, database_of};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::manifest::name_of;
+use super::manifest::{CLUSTER_PORT, database_with, name_of, number_of};
 
 /// The keys in the sample of a database, and in each other sample of a partition.
 const DATABASE_SAMPLE_MAX: usize = 4_096;
 const OTHER_SAMPLE_MAX: usize = 32;
 
-/// A database's sample has its number. These are the others.
-const CLUSTER_KEYS: u8 = 16;
-const PAGES: u8 = 17;
+/// The sample of a keyspace has its [`number_of`]. This is the only other one.
+const PAGES: u16 = CLUSTER_PORT + 1;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(super) struct Tally(BTreeMap<u8, Sample>);
+pub(super) struct Tally(BTreeMap<u16, Sample>);
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 struct Sample {
@@ -59,11 +58,11 @@ impl Sample {
     }
 }
 
-fn class_of(key: &Bytes) -> u8 {
-    let database = database_of(key);
-    match is_page(&key[database.map_or(0, |_| PREFIX_BYTES)..]) || key == LIBRARIES {
-        true => PAGES,
-        false => database.unwrap_or(CLUSTER_KEYS),
+fn class_of(key: &Bytes) -> u16 {
+    if is_page(client_name(key)) || key == LIBRARIES {
+        PAGES
+    } else {
+        number_of(database_of(key))
     }
 }
 
@@ -86,7 +85,7 @@ impl Tally {
         {
             sample.count(-sample.weight(), old);
         }
-        let keys_max = if class < CLUSTER_KEYS {
+        let keys_max = if database_with(class).is_some() {
             DATABASE_SAMPLE_MAX
         } else {
             OTHER_SAMPLE_MAX
@@ -113,21 +112,22 @@ impl Tally {
         }
     }
 
+    fn of_keyspaces(&self) -> impl Iterator<Item = (&u16, &Sample)> {
+        self.0.iter().filter(|(class, _)| **class != PAGES)
+    }
+
     /// Whether its samples have all keys of this instant.
     pub(super) fn is_whole(&self, at_ms: u64) -> bool {
-        self.0
-            .range(..PAGES)
+        self.of_keyspaces()
             .all(|(_, it)| it.shift == 0 && it.at_ms == at_ms)
     }
 
     /// The keys that clients see, by the name of their keyspace. A keyspace with a count of zero
     /// may have a few keys outside its sample.
     pub(super) fn keys(&self) -> BTreeMap<String, u64> {
-        let name = |class: u8| name_of((class < CLUSTER_KEYS).then_some(class));
-        let samples = self.0.range(..PAGES);
-        samples
+        self.of_keyspaces()
             .filter(|(_, sample)| sample.total[0] > 0 || sample.shift > 0)
-            .map(|(class, it)| (name(*class), it.total[0]))
+            .map(|(class, it)| (name_of(database_with(*class)), it.total[0]))
             .collect()
     }
 
@@ -146,6 +146,31 @@ mod tests {
     use mds_types::database::key_in;
 
     use super::*;
+
+    #[test]
+    fn the_databases_16_and_17_are_neither_the_cluster_port_nor_pages() {
+        let mut tally = Tally::default();
+        for key in [
+            "k".into(),
+            key_in(15, b"k"),
+            key_in(16, b"k"),
+            key_in(17, b"k"),
+            key_in(255, b"k"),
+        ] {
+            let body = Body::Value("v".into());
+            tally.add(
+                &Record {
+                    body,
+                    ..absent(key)
+                },
+                0,
+                true,
+            );
+        }
+        let names = ["cluster", "15", "16", "17", "255"];
+        assert_eq!(tally.keys(), names.map(|name| (name.to_owned(), 1)).into());
+        assert!(tally.0.keys().eq(&[15, 16, 1_016, 1_017, 1_255]));
+    }
 
     #[test]
     fn overwrites_keep_a_count_exact_and_other_changes_keep_it_within_a_few_percent() {

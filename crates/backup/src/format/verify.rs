@@ -6,7 +6,7 @@ use mds_transfer::{Error, Result, bad_input, shown};
 
 use super::contents::keyspace_of;
 use super::layers::Layers;
-use super::manifest::{all_keyspaces, name_of};
+use super::manifest::name_of;
 use super::{Contents, Host, data_file};
 
 /// What a verification has found.
@@ -68,7 +68,7 @@ pub fn verify(contents: &Contents<'_>, host: &dyn Host) -> Result<Verified> {
     }
     if found.faults.is_empty() {
         found.add(contents.libraries().map(drop))?;
-        for keyspace in all_keyspaces() {
+        for keyspace in contents.manifest.keyspaces() {
             found.add(contents.indexes(keyspace, &[]).map(drop))?;
         }
     }

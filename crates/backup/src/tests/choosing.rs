@@ -5,7 +5,7 @@ mod flush_ids;
 use std::collections::BTreeSet;
 
 use mds_types::Hlc;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::BASE_DATABASES;
 use mds_types::flush::{FlushCommand, FlushRecord};
 use mds_types::random::SplitMix64;
 
@@ -64,7 +64,7 @@ impl<'a> Scene<'a> {
     }
 
     fn flushall(&self) {
-        self.flush_by(FlushCommand::of_all(self.store.now_ms()), 0..DATABASE_COUNT);
+        self.flush_by(FlushCommand::of_all(self.store.now_ms()), 0..BASE_DATABASES);
     }
 
     /// Flushes a database, and lets a minute pass.
@@ -495,11 +495,12 @@ fn the_backup_before_a_flush_of_the_cluster_port_outlasts_its_marker() {
     cluster.ask(None, "SET a v");
     let last = scene.back_up();
     store.pause(MINUTE_MS);
-    scene.stamp_flush(DATABASE_COUNT);
+    let stamp = Hlc::from_physical_us(store.now_ms() * 1_000);
+    scene.tracker.flush_marker.set(Some(stamp));
     for _ in 0..3 {
         scene.back_up();
         scene.prune_as_schedule(Keep::default());
-        scene.tracker.flushes.take();
+        scene.tracker.flush_marker.take();
     }
     assert_eq!(scene.catalog().entries[0].description.id, last);
 }
@@ -748,7 +749,7 @@ fn among_drawn_flushes_only_the_latest_command_is_undone() {
             store.pause([1, 150, 700, 3_000, 9_000][random.below(5) as usize]);
             let database = random.below(3) as u8;
             let flushed = match random.below(8) {
-                0 => 0..DATABASE_COUNT,
+                0 => 0..BASE_DATABASES,
                 1 | 2 => database..database + 1,
                 3..6 => {
                     scene.fill(database, 1);

@@ -1,5 +1,6 @@
 //! Increments from listed changes, and chains of deltas.
 
+use mds_commands::flush_marker_key;
 use mds_transfer::cut::Tracking;
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::flush::FlushRecord;
@@ -32,6 +33,8 @@ pub(super) struct Tracker<'a> {
     /// The timestamp of the last flush of each database.
     pub(super) flushes: RefCell<BTreeMap<u8, u64>>,
     pub(super) flush_records: RefCell<BTreeMap<u8, FlushRecord>>,
+    /// The timestamp of the marker of a flush of the Cluster port, until it is collected.
+    pub(super) flush_marker: Cell<Option<mds_types::Hlc>>,
     /// How far its clock is behind that of the command.
     pub(super) behind_ms: Cell<u64>,
 }
@@ -48,6 +51,7 @@ impl<'a> Tracker<'a> {
             records_read,
             flushes: RefCell::default(),
             flush_records: RefCell::default(),
+            flush_marker: Cell::new(None),
             behind_ms: Cell::new(0),
         }
     }
@@ -127,9 +131,14 @@ impl<'a> Tracker<'a> {
         });
         self.records_read.update(|it| it + keys.len());
         let read = |key: &Bytes| now.get(key).cloned().unwrap_or(absent(key.clone()));
+        // Only the version of the marker says anything.
+        let version_of = |key: &Bytes| {
+            let marker = now.get(key).filter(|_| *key == flush_marker_key());
+            marker.map_or_else(Version::default, |record| record.version)
+        };
         let changes = keys.into_iter().map(|key| Change {
             record: Record {
-                version: Version::default(),
+                version: version_of(key),
                 ..read(key)
             },
             copies: self.copies,
@@ -155,7 +164,18 @@ impl Cuts for Tracker<'_> {
             partitions: Some((0..PARTITIONS).collect()),
             ..Wanted::default()
         })?;
-        let records = self.cutter.pinned.take().into_iter().flatten();
+        let marker = self.flush_marker.get().map(|hlc| {
+            let mut tombstone = absent(flush_marker_key());
+            tombstone.version.hlc = hlc;
+            tombstone
+        });
+        let records = self
+            .cutter
+            .pinned
+            .take()
+            .into_iter()
+            .flatten()
+            .chain(marker);
         self.cuts
             .borrow_mut()
             .push(records.map(|it| (it.key.clone(), it)).collect());

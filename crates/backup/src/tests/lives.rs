@@ -125,6 +125,7 @@ impl Cuts for Model<'_> {
             missing: Vec::new(),
             loading_databases: Vec::new(),
             loading_cluster_keys: false,
+            databases: Default::default(),
             flush_records: record.into_iter().collect(),
             loading_prefixes: Vec::new(),
         })

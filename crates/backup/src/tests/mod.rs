@@ -365,6 +365,7 @@ impl Cuts for Cutter<'_> {
             missing: Vec::new(),
             loading_databases: self.loading.clone(),
             loading_cluster_keys: false,
+            databases: Default::default(),
             flush_records: BTreeMap::new(),
             loading_prefixes: self.loading_prefixes.clone(),
         })

@@ -71,7 +71,7 @@ impl RedisUrl {
             Some(_) => with_host(address),
             None => with_host(&format!("{address}:6379")),
         };
-        let number = |text: &str| text.parse().ok().filter(|number| *number < 16);
+        let number = |text: &str| text.parse().ok();
         Ok(Some(RedisUrl {
             is_tls,
             user: decoded(user, "user")?,
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(parts("http://db1:8101").unwrap_err(), "no URL");
         for wrong in [
             "redis://:secret@db1:x",
-            "redis://:secret@db1/16",
+            "redis://:secret@db1/256",
             "redis://:secret",
         ] {
             let said = parts(wrong).unwrap_err();

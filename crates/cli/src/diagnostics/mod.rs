@@ -39,7 +39,7 @@ pub struct ListArgs {
 /// Arguments of a command that prints a list of keys.
 #[derive(Args, Debug)]
 pub struct KeyListArgs {
-    /// Only this database: 0 to 15, or `cluster` for the keys of the Cluster port
+    /// Only this database: its number, or `cluster` for the keys of the Cluster port
     #[arg(long, value_name = "DB")]
     db: Option<Keyspace>,
     #[command(flatten)]

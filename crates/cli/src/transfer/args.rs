@@ -154,11 +154,10 @@ impl DatabaseArgs {
             (None, None) => Mapping::All,
             (None, Some(keyspace)) => Mapping::Into(keyspace),
             (Some(only), Some(keyspace)) => Mapping::Only(only, keyspace),
-            (Some(only @ ..16), None) => Mapping::Only(only, Some(only as u8)),
-            (Some(_), None) => {
-                return Err(Failure::usage(
-                    "the databases here are 0 to 15: choose one with --db",
-                ));
+            (Some(only), None) => {
+                let beyond =
+                    |_| Failure::usage("no database here is above 255: choose one with --db");
+                Mapping::Only(only, Some(u8::try_from(only).map_err(beyond)?))
             }
         })
     }
@@ -211,12 +210,7 @@ pub(super) fn plan_of(source: String, mut fingerprint: String, rules: &Rules) ->
         source,
         fingerprint,
         mapping: rules.mapping,
-        keyspaces: rules
-            .mapping
-            .pairs()
-            .into_iter()
-            .map(|(_, it)| it)
-            .collect(),
+        keyspaces: rules.pairs().into_iter().map(|(_, it)| it).collect(),
         replaces: false,
         seed: mds_runtime::now().wall_us ^ u64::from(std::process::id()) << 40,
         scope: None,

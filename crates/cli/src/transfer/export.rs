@@ -183,10 +183,16 @@ fn keyspaces(
     let (records, now_ms) = (snapshot.records, snapshot.now_ms());
     check_open(&snapshot.closed, |it| only.is_none_or(|only| only == it))?;
     if let Some(only) = only {
+        if let Some(database) = only {
+            snapshot
+                .databases
+                .check(database.into())
+                .map_err(mds_transfer::Error::Refused)?;
+        }
         return Ok(vec![(only, only.unwrap_or(0).into())]);
     }
     let mut chosen = Vec::new();
-    for (database, keyspace) in Mapping::All.pairs() {
+    for (database, keyspace) in Mapping::All.pairs(snapshot.databases) {
         if has_keys(records, keyspace, now_ms)? || !indexes_of(records, keyspace)?.is_empty() {
             chosen.push((keyspace, database));
         }

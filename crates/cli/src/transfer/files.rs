@@ -353,11 +353,13 @@ pub fn has_keys(
     keyspaces: impl IntoIterator<Item = Keyspace>,
 ) -> Result<bool> {
     let node = Node::local(routes);
-    if node.state()?.load.is_some() {
+    let state = node.state()?;
+    if state.load.is_some() {
         return Ok(true);
     }
     let records = node.records()?;
-    for keyspace in keyspaces {
+    let exists = |keyspace: &Keyspace| keyspace.is_none_or(|it| state.databases.contains(it));
+    for keyspace in keyspaces.into_iter().filter(exists) {
         if has_prefix(&records, (keyspace, &Bytes::new()), now_ms())? {
             return Ok(true);
         }

@@ -7,7 +7,7 @@ use mds_backup::{COMMAND, Request, Snapshots, attempt};
 use mds_transfer::cut::{Cuts, Wanted};
 use mds_transfer::{Cluster, Error, Keyspace, Page, Pinned, Pins, Records, Result, wire};
 use mds_types::Record;
-use mds_types::database::{LIBRARIES, prefix};
+use mds_types::database::{DatabaseCount, LIBRARIES, prefix};
 use mds_types::slot::partition_of;
 use ureq::http::Method;
 
@@ -20,6 +20,7 @@ const PAUSES_MS: [u64; 4] = [50, 200, 1_000, 2_000];
 /// The records to export.
 pub(super) struct Snapshot<'a> {
     pub(super) records: &'a dyn Records,
+    pub(super) databases: DatabaseCount,
     /// The keyspaces that an import is filling.
     pub(super) closed: Vec<Keyspace>,
     /// The instant of the cut. `None` if each record is read at its own moment.
@@ -65,10 +66,11 @@ impl Pins for NodePins<'_> {
 
 /// Reads the live records.
 pub(super) fn read_live<T>(node: &Node, read: impl Fn(&Snapshot<'_>) -> Result<T>) -> Result<T> {
-    let load = node.state()?.load;
+    let state = node.state()?;
     read(&Snapshot {
+        databases: state.databases,
         records: &node.records()?,
-        closed: load.map(|it| it.keyspaces()).unwrap_or_default(),
+        closed: state.load.map(|it| it.keyspaces()).unwrap_or_default(),
         at_ms: None,
     })
 }
@@ -83,7 +85,7 @@ pub(super) fn read_cut<T>(
 ) -> Result<T> {
     let partition_count = node.state()?.partition_count;
     let partitions = |database| {
-        let keys = [&prefix(database)[..], LIBRARIES];
+        let keys = [prefix(database), LIBRARIES];
         let all = keys.map(|key| partition_of(key, partition_count).0);
         Vec::from_iter(std::collections::BTreeSet::from(all))
     };
@@ -103,6 +105,7 @@ pub(super) fn read_cut<T>(
             records: &records,
             closed: cut.closed(),
             at_ms: Some(cut.at_ms),
+            databases: cut.databases,
         });
         Snapshots(node, COMMAND).release(&cut.id);
         match outcome {

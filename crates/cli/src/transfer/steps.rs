@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use mds_transfer::verify::{Finding, Verifier};
-use mds_transfer::{Mapping, Prefixes, Session, Stage, cutover, fence};
+use mds_transfer::{Cluster, Mapping, Prefixes, Rules, Session, Stage, cutover, fence};
 use serde_json::json;
 
 use super::args::{AbortArgs, FinishArgs, VerifyArgs};
@@ -116,11 +116,14 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let (records, rules) = match &mut session {
         Some(session) => {
             cutover::check_source(session, &mut masters)?;
-            (session.records(), session.note().rules())
+            (session.records(), session.rules()?)
         }
         None => (
             node.records()?,
-            args.databases.rules(Some(&server), &args.node)?,
+            Rules {
+                databases: node.state()?.databases,
+                ..args.databases.rules(Some(&server), &args.node)?
+            },
         ),
     };
     let mut verifier = Verifier::new(records, session.as_ref(), rules, &mut masters);
@@ -169,7 +172,7 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let masters = Server::required(source, &args.redis)?.masters();
     let mut masters = masters.map_err(|error| error.followed_by(FORCE_ADVICE))?;
     // A fence for a part of the keys would stop the applications that use the others.
-    let rules = session.note().rules();
+    let rules = session.rules()?;
     let takes_all =
         rules.prefixes == Prefixes::default() && !matches!(rules.mapping, Mapping::Only(..));
     let options = cutover::Options {

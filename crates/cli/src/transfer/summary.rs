@@ -16,7 +16,9 @@ pub(super) fn keyspaces(all: impl IntoIterator<Item = Keyspace>) -> String {
             let databases = keyspaces(Vec::from_iter(databases));
             format!("{databases} and {}", keyspace_name(None))
         }
-        all if all.len() == 16 => "all databases".to_owned(),
+        all if all.len() >= 16 && all.iter().flatten().copied().eq(0..=(all.len() - 1) as u8) => {
+            format!("databases 0 to {}", all.len() - 1)
+        }
         all => {
             let numbers = all.iter().flatten().map(u8::to_string);
             format!("databases {}", Vec::from_iter(numbers).join(", "))

@@ -85,6 +85,7 @@ impl ViewPublisher {
             view.redis_replicas.clone_from(&state.redis_replicas);
             view.volatile_databases = state.volatile_databases.clone();
             view.size_caps = state.size_caps.clone();
+            view.databases = state.databases;
             view.settings = state.settings.clone();
             view.load = state.load.clone();
             view.load_prefixes.clone_from(&state.load_prefixes);

@@ -2,6 +2,7 @@
 //! path takes a lock or an atomic to count.
 
 use mds_storage::space::DiskSpace;
+use mds_types::database::{DATABASES_MAX, DatabaseSet};
 
 use crate::anti_entropy::ScrubStats;
 use crate::api::RequestError;
@@ -66,6 +67,16 @@ impl Outcomes {
     }
 }
 
+/// A counter for each database.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DatabaseCounters(pub [u64; DATABASES_MAX]);
+
+impl Default for DatabaseCounters {
+    fn default() -> DatabaseCounters {
+        DatabaseCounters([0; DATABASES_MAX])
+    }
+}
+
 /// Counters and gauges of the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CoreStats {
@@ -85,10 +96,10 @@ pub struct CoreStats {
     pub is_store_damaged: bool,
     /// Databases whose sequencer is this node.
     pub sequenced_databases: u64,
-    /// One bit for each database, set if its sequencer is this node.
-    pub sequenced_mask: u16,
-    /// One bit for each database, set if this node cannot go on building one of its search indexes.
-    pub stalled_builds_mask: u16,
+    /// The databases whose sequencer is this node.
+    pub sequenced: DatabaseSet,
+    /// The databases in which this node cannot go on building a search index.
+    pub stalled_builds: DatabaseSet,
     /// Databases of which this replica has missed batches that are not verified yet.
     pub sequencer_gaps: u64,
     /// Databases in which this replica is catching up in order.
@@ -108,7 +119,7 @@ pub struct CoreStats {
     /// Keys evicted from databases with a bound.
     pub evicted_keys: u64,
     /// For each database, the flushes that this node's clients have asked for.
-    pub database_flushes: [u64; mds_types::database::DATABASE_COUNT as usize],
+    pub database_flushes: DatabaseCounters,
     /// The flushes of the Cluster port that this node's clients have asked for.
     pub cluster_port_flushes: u64,
     /// Expired keys that garbage collection has deleted.

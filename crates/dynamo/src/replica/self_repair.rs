@@ -63,6 +63,7 @@ pub fn salvage_order(view: &ClusterView) -> Option<Order> {
         grant: grant.at_ms,
         closed: Epoch(view.epoch.0.saturating_sub(CLOSED_BEHIND)),
         ring: view.rings.version,
+        databases: view.databases,
     })
 }
 

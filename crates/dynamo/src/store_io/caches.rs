@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_storage::store::StoreReader;
-use mds_types::database::{DATABASE_COUNT, prefix, slot_of_database};
+use mds_types::database::{DatabaseSet, prefix, slot_of_database};
 use mds_types::{Hlc, Version};
 
 /// What eviction needs to know of a key that exists.
@@ -40,14 +40,14 @@ pub struct CacheWatch {
     /// It grows with each watch.
     pub id: u64,
     /// One bit for each database.
-    pub databases: u16,
+    pub databases: DatabaseSet,
 }
 
 impl CacheWatch {
     /// Only the store's writer may ask, so that no merge comes in between.
     pub(super) fn sizes(self, reader: &StoreReader) -> Vec<CacheSize> {
         let size_of = |database| {
-            let totals = reader.totals(reader.partition_of(&prefix(database))).ok()?;
+            let totals = reader.totals(reader.partition_of(prefix(database))).ok()?;
             let totals = totals.get(&Some(database))?;
             Some(CacheSize {
                 database,
@@ -56,8 +56,7 @@ impl CacheWatch {
                 volatile_bytes: totals.volatile_bytes,
             })
         };
-        let watched = (0..DATABASE_COUNT).filter(|database| self.databases & (1 << database) != 0);
-        watched.filter_map(size_of).collect()
+        self.databases.iter().filter_map(size_of).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mds_protocol::sequence::is_flushed;
 use mds_storage::store::StoreReader;
-use mds_types::database::{DATABASE_COUNT, database_of, prefix, slot_of_database};
+use mds_types::database::{DatabaseCount, database_of, databases_in, slot_of_database};
 use mds_types::{Hlc, PartitionId, Record};
 
 /// The timestamp of the last flush of each database, by its number. Trailing zeros are left out.
@@ -14,10 +14,8 @@ impl Flushes {
     /// Those that a replica knows to be committed.
     pub fn in_partition(reader: &StoreReader, partition: PartitionId) -> Flushes {
         let mut flushes = Flushes::default();
-        for database in 0..DATABASE_COUNT {
-            if reader.partition_of(&prefix(database)) == partition {
-                flushes.add(database, reader.flushed(slot_of_database(database)));
-            }
+        for database in databases_in(partition, reader.partition_count()) {
+            flushes.add(database, reader.flushed(slot_of_database(database)));
         }
         flushes
     }
@@ -33,7 +31,7 @@ impl Flushes {
 
     /// Adds what another replica knows.
     pub fn merge(&mut self, other: &Flushes) {
-        for (database, flushed) in (0..DATABASE_COUNT).zip(&other.0) {
+        for (database, flushed) in DatabaseCount::MAX.all().zip(&other.0) {
             self.add(database, Hlc(*flushed));
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use mds_storage::store::{PageLimit, Pin, Since, StoreError};
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::database::{DatabaseSet, slot_of_database};
 use mds_types::{Epoch, PartitionId, Record};
 
 use super::{StoreDone, StoreIo};
@@ -111,7 +111,10 @@ pub(super) fn answer(query: &PinQuery) -> Result<SnapshotReply, StoreError> {
         bytes: READ_BYTES_MAX.min(PAGE_LIMIT.bytes * pages.clamp(1, PAGES_MAX)),
     };
     if let Some(partition) = request.partitions.first().map(|it| PartitionId(*it as u16)) {
-        let place = (partition, &slots_of(request.pending)[..]);
+        let place = (
+            partition,
+            &slots_of(request.pending, &request.other_pending)[..],
+        );
         let page = match request.keys.is_empty() {
             true => pin.scan(place, request.after.as_deref(), limit)?,
             false => pin.get(place, &request.keys, limit)?,
@@ -136,7 +139,8 @@ fn answer_part(
     part: &PartRequest,
     limit: &mut PageLimit,
 ) -> Result<PartReply, StoreError> {
-    let (partition, pending) = (PartitionId(part.partition as u16), slots_of(part.pending));
+    let partition = PartitionId(part.partition as u16);
+    let pending = slots_of(part.pending, &part.other_pending);
     let (place, after) = ((partition, &pending[..]), part.after.as_deref());
     let page = match part.settled.map(Epoch) {
         Some(settled) => {
@@ -165,8 +169,8 @@ fn answer_part(
 }
 
 /// The slots of a set of databases.
-fn slots_of(databases: u32) -> Vec<u16> {
-    let databases = (0..DATABASE_COUNT).filter(|it| databases >> it & 1 == 1);
+fn slots_of(base_bits: u32, others: &[u8]) -> Vec<u16> {
+    let databases = DatabaseSet::from_parts(base_bits, others).iter();
     databases.map(slot_of_database).collect()
 }
 

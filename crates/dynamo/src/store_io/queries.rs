@@ -144,11 +144,11 @@ fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, S
     let pending = acceptor.as_ref().and_then(|it| it.pending());
     let mut records = pending.map(|it| it.writes().to_vec()).unwrap_or_default();
     let (prefix, mut is_last) = (prefix(database), false);
-    let (partition, first) = (reader.partition_of(&prefix), Some(before_keys(database)));
+    let (partition, first) = (reader.partition_of(prefix), Some(before_keys(database)));
     let mut pages = reader.pages(partition, first, 1_024, PAGE_BYTES_MAX);
     let (mut keys, mut count, mut bytes) = (Vec::new(), 0, 0);
     loop {
-        records.retain(|record| record.key.starts_with(&prefix));
+        records.retain(|record| record.key.starts_with(prefix));
         count += records.len();
         bytes += records.iter().map(Record::encoded_len).sum::<usize>();
         if count > LISTED_RECORDS_MAX || bytes > LISTED_BYTES_MAX {
@@ -159,7 +159,7 @@ fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, S
             return Ok(Some(keys));
         };
         records = page?;
-        let is_beyond = |it: &Record| it.key[..] > prefix[..] && !it.key.starts_with(&prefix);
+        let is_beyond = |it: &Record| it.key[..] > prefix[..] && !it.key.starts_with(prefix);
         is_last = records.last().is_some_and(is_beyond);
     }
 }
@@ -193,7 +193,7 @@ pub fn answer(
             bytes_max,
             lists_keys,
         } => {
-            let settled = settled_of(reader, &prefix(*database));
+            let settled = settled_of(reader, prefix(*database));
             let sequence = (slot_of_database(*database), commits);
             let records = reader.get_committed(sequence, keys, *bytes_max)?;
             let listed = match lists_keys {

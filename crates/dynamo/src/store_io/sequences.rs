@@ -172,7 +172,7 @@ impl StoreIo {
         }
         // The first batch has rewritten the keys of all Paxos rounds that were under way.
         if self.sequenced.insert(database) {
-            self.store.end_rounds_at(&prefix(database));
+            self.store.end_rounds_at(prefix(database));
         }
         Some(batch)
     }
@@ -206,12 +206,12 @@ impl StoreIo {
 
     fn legacy_of(&self, database: u8) -> Result<Legacy, StoreError> {
         let (reader, prefix) = (self.store.reader(), prefix(database));
-        let partition = reader.partition_of(&prefix);
+        let partition = reader.partition_of(prefix);
         let (first, _) = reader.scan_page(partition, Some(&before_keys(database)), 1, 1)?;
         let has_none = first
             .first()
             .is_none_or(|it| it.key[..4.min(it.key.len())] > prefix[..]);
-        let (top, intent_keys) = self.store.rounds_at(&prefix, !has_none);
+        let (top, intent_keys) = self.store.rounds_at(prefix, !has_none);
         Ok(Legacy {
             is_empty: has_none && intent_keys.is_empty(),
             top,

@@ -338,6 +338,9 @@ pub struct Pong {
     /// The databases with a size limit of which it has missed batches, one bit for each.
     #[prost(uint32, tag = "40")]
     pub cache_gaps: u32,
+    /// The numbers of those from 16 on.
+    #[prost(bytes = "vec", tag = "41")]
+    pub other_cache_gaps: Vec<u8>,
     /// The padding of the ping.
     #[prost(bytes = "bytes", tag = "50")]
     pub padding: Bytes,

@@ -44,6 +44,9 @@ pub struct SnapshotRequest {
     /// The databases whose pending batch a read includes, one bit for each.
     #[prost(uint32, tag = "7")]
     pub pending: u32,
+    /// The numbers of those from 16 on.
+    #[prost(bytes = "vec", tag = "20")]
+    pub other_pending: Vec<u8>,
     /// A read begins after this key.
     #[prost(bytes = "bytes", optional, tag = "8")]
     pub after: Option<Bytes>,
@@ -70,6 +73,9 @@ pub struct PartRequest {
     /// The databases whose pending batch the read includes, one bit for each.
     #[prost(uint32, tag = "2")]
     pub pending: u32,
+    /// The numbers of those from 16 on.
+    #[prost(bytes = "vec", tag = "20")]
+    pub other_pending: Vec<u8>,
     /// The read begins after this key.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub after: Option<Bytes>,

@@ -157,6 +157,7 @@ fn a_message_of_a_newer_node_is_skipped() {
         batch_bytes_max: Some(8),
         distances: vec![Distance { node: 3, us: 9 }],
         cache_gaps: 5,
+        other_cache_gaps: Vec::new(),
         padding: Bytes::from_static(b"p"),
         unstable: vec![4],
         chronic: vec![5],

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_access::User;
 use mds_commands::{Growth, Refusal, Reply, WorkingSet};
-use mds_types::database::PREFIX_BYTES;
+use mds_types::database::SHORT_PREFIX_BYTES;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 
@@ -334,7 +334,7 @@ impl Script {
 }
 
 fn fits_any_keyspace(key: &[u8]) -> bool {
-    PREFIX_BYTES + key.len() <= KEY_BYTES_MAX
+    SHORT_PREFIX_BYTES + key.len() <= KEY_BYTES_MAX
 }
 
 /// Checks the length of a script or a library.

@@ -49,7 +49,7 @@ pub(super) fn inconsistent(cluster: &Cluster) -> Option<Draft> {
     }
     let survivors = cluster.those(|node| node.holds_data && !node.is_down());
     let reports: Vec<_> = survivors.iter().map(|node| node.report()).collect();
-    let outlooks = databases_after_loss(&reports).into_iter();
+    let outlooks = databases_after_loss(&reports, cluster.view.databases).into_iter();
     let inconsistent = outlooks.filter(|outlook| !outlook.consistent);
     let numbers: Vec<u8> = inconsistent.map(|outlook| outlook.database).collect();
     if numbers.is_empty() {

@@ -1,6 +1,6 @@
 //! The finding about keyspaces that an import, a restore or a handover has closed.
 
-use mds_types::database::{DATABASE_COUNT, HANDOVER_NOTE_PREFIX};
+use mds_types::database::HANDOVER_NOTE_PREFIX;
 use mds_types::planted;
 use serde::Deserialize;
 
@@ -15,7 +15,7 @@ pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
     if let Some(note) = load.note.strip_prefix(HANDOVER_NOTE_PREFIX) {
         return Some(handed_over(note));
     }
-    let databases = (0..DATABASE_COUNT).filter(|number| load.includes(Some(*number)));
+    let databases = load.databases.iter();
     let numbers: Vec<String> = databases.map(|number| number.to_string()).collect();
     let mut closed = match numbers.len() {
         0 => Vec::new(),

@@ -31,7 +31,7 @@ fn the_advice_on_a_handover_follows_its_stage() {
         let mut scene = Scene::three();
         scene.view.load = Some(Load {
             id: 1,
-            databases: u16::MAX,
+            databases: (0..16).collect(),
             has_cluster_keys: false,
             note: format!(r#"{HANDOVER_NOTE_PREFIX}{{"stage":"{stage}","target":"redis://old"}}"#),
         });

@@ -3,7 +3,7 @@
 import { session } from './session.js'
 import { bytesOf, textOf } from './value.js'
 
-/** @typedef {string} Db `0` to `15`, or `cluster` for the keys of the Cluster port */
+/** @typedef {string} Db the number of a database, or `cluster` for the keys of the Cluster port */
 /** @typedef {(string | number | Uint8Array)[]} Command */
 /** @typedef {Uint8Array | number | bigint | null | {status: string} | ErrorReply | Reply[]} Reply */
 

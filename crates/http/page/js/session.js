@@ -42,6 +42,8 @@ class Session extends EventTarget {
     /** Whether the node wants another login than it was shown. */
     this.refused = false
     this.isChoice = false
+    /** How many databases the cluster has, as far as the node has said. */
+    this.databases = 16
   }
 
   get name() {
@@ -59,6 +61,7 @@ class Session extends EventTarget {
     if (login) headers.set('authorization', login.authorization)
     const answer = await fetch(path, { cache: 'no-store', ...request, headers, credentials: 'omit' })
     if (answer.status === 401 && this.login === login) this.refuse()
+    this.databases = Math.max(this.databases, Number(answer.headers.get('x-mds-databases')))
     return answer
   }
 

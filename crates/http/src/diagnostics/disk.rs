@@ -8,7 +8,7 @@ use axum::http::Uri;
 use mds_health::Disk;
 use mds_health::plan::Usage;
 use mds_runtime::CountScope;
-use mds_types::database::{DATABASE_COUNT, prefix};
+use mds_types::database::{DatabaseCount, prefix};
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
@@ -162,7 +162,12 @@ pub(super) async fn report(app: &App, mode: CountMode) -> Report {
 pub(crate) async fn disk(State(app): Shared, uri: Uri) -> Handled {
     let parameters = Parameters::parse(&uri, &["count"], 0)?;
     let gathered = gather(&app, Question::Disk(parameters.count)).await;
-    Ok(reply::ok(&merge(gathered, super::partition_count(&app))))
+    let databases = app.database.view().databases;
+    Ok(reply::ok(&merge(
+        gathered,
+        super::partition_count(&app),
+        databases,
+    )))
 }
 
 /// Asks all members now what they store, for the plan of a ring change.
@@ -214,7 +219,7 @@ pub(crate) async fn usage(app: &Arc<App>, copy_bytes_per_s: u64) -> Usage {
     usage
 }
 
-fn merge(gathered: Gathered<Report>, partitions: u16) -> DiskBody {
+fn merge(gathered: Gathered<Report>, partitions: u16, databases: DatabaseCount) -> DiskBody {
     let answers = gathered.answers.iter();
     let coverages: Vec<_> = answers.map(|(node, it)| (node, &it.coverage)).collect();
     let sources = Sources::choose(partitions, &coverages);
@@ -236,12 +241,12 @@ fn merge(gathered: Gathered<Report>, partitions: u16) -> DiskBody {
     let is_counted = |database: &Option<u8>| match database {
         _ if partitions == 0 || sources.body.partitions_counted == 0 => false,
         Some(number) => {
-            let partition = partition_of(&prefix(*number), partitions);
+            let partition = partition_of(prefix(*number), partitions);
             sources.of(partition.0).is_some()
         }
         None => true,
     };
-    let databases = (0..DATABASE_COUNT).map(Some).chain([None]);
+    let databases = databases.all().map(Some).chain([None]);
     let databases = databases.filter(is_counted).map(|database| {
         let totals = by_database.get(&database).copied().unwrap_or_default();
         DatabaseUsageBody { database, totals }

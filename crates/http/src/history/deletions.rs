@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use mds_node::CoreStats;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::{BASE_DATABASES, DatabaseCount};
 
 use super::{Event, MINUTE_MS};
 
@@ -63,7 +63,10 @@ pub(super) struct Deletions {
 
 /// The counters from which [`Deletions::note_flushes`] learns of flushes.
 pub(super) fn flush_counts(stats: &CoreStats) -> BTreeMap<Keyspace, u64> {
-    let databases = (0..DATABASE_COUNT).map(Some).zip(stats.database_flushes);
+    let databases = DatabaseCount::MAX
+        .all()
+        .map(Some)
+        .zip(stats.database_flushes.0);
     databases
         .chain([(None, stats.cluster_port_flushes)])
         .collect()
@@ -74,7 +77,9 @@ fn named(keyspaces: &[Keyspace]) -> String {
     let databases = match numbers.len() {
         0 => None,
         1 => Some(format!("database {}", numbers[0])),
-        count if count == usize::from(DATABASE_COUNT) => Some("all databases".to_owned()),
+        _ if (0..BASE_DATABASES).all(|it| keyspaces.contains(&Some(it))) => {
+            Some("all databases".to_owned())
+        }
         _ => Some(format!("databases {}", numbers.join(", "))),
     };
     let cluster_port = keyspaces
@@ -173,12 +178,12 @@ mod tests {
             deletions.note_flushes(now_ms, &before, &flush_counts(&stats));
             due(&mut deletions, now_ms).replace("A client of db1 asked to flush ", "")
         };
-        let third = |stats: &mut CoreStats| stats.database_flushes[3] += 1;
+        let third = |stats: &mut CoreStats| stats.database_flushes.0[3] += 1;
         assert_eq!(step(1_000, third), "1000: database 3");
         assert_eq!(step(3_000, third), "");
         assert_eq!(step(5_000, third), "");
         let all = |stats: &mut CoreStats| {
-            stats.database_flushes = stats.database_flushes.map(|count| count + 1);
+            stats.database_flushes.0 = stats.database_flushes.0.map(|count| count + 1);
             stats.cluster_port_flushes += 1;
         };
         assert_eq!(step(7_000, all), "7000: all databases and the Cluster port");

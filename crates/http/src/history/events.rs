@@ -7,7 +7,7 @@ use mds_cluster::state::{Follower, RequestFate};
 use mds_cluster::{ClusterView, MemberState};
 use mds_node::Condition;
 use mds_types::NodeId;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::DatabaseSet;
 use serde::{Deserialize, Serialize};
 
 use super::ring_file::SLOT_BYTES;
@@ -39,7 +39,7 @@ pub(super) struct Observation {
     pub(super) at_ms: u64,
     pub(super) view: Arc<ClusterView>,
     pub(super) condition: Condition,
-    pub(super) sequenced_mask: u16,
+    pub(super) sequenced: DatabaseSet,
     /// The flushes that this node's clients have asked for, by database.
     pub(super) flushes: BTreeMap<Option<u8>, u64>,
 }
@@ -87,11 +87,14 @@ impl Observation {
             (false, true) => events.push(self.about(me, "ready", "is ready")),
             _ => {}
         }
-        let gained = self.sequenced_mask & !before.sequenced_mask;
-        if gained != 0 && self.view.members.len() > 1 {
-            let numbers = (0..DATABASE_COUNT).filter(|it| gained >> it & 1 == 1);
-            let numbers = Vec::from_iter(numbers.map(|it| it.to_string())).join(", ");
-            let plural = if gained.count_ones() > 1 { "s" } else { "" };
+        let gained = self
+            .sequenced
+            .iter()
+            .filter(|it| !before.sequenced.contains(*it));
+        let gained = DatabaseSet::from_iter(gained);
+        if !gained.is_empty() && self.view.members.len() > 1 {
+            let numbers = Vec::from_iter(gained.iter().map(|it| it.to_string())).join(", ");
+            let plural = if gained.len() > 1 { "s" } else { "" };
             let predicate = format!("took over database{plural} {numbers}");
             events.push(self.about(me, "takeover", &predicate));
         }
@@ -212,13 +215,13 @@ mod tests {
             at_ms: 0,
             view: Arc::new(three_members()),
             condition: Condition::default(),
-            sequenced_mask: 0,
+            sequenced: DatabaseSet::default(),
             flushes: BTreeMap::new(),
         };
         let mut step = |change: fn(&mut ClusterView)| {
             let before = now.clone();
             now.at_ms += 10_000;
-            now.sequenced_mask = 0b1001;
+            now.sequenced = DatabaseSet::from_iter([0, 3]);
             change(Arc::make_mut(&mut now.view));
             Vec::from_iter(now.events_since(&before).into_iter().map(|it| it.text)).join("; ")
         };

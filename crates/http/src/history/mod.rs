@@ -109,7 +109,7 @@ pub fn record(app: Arc<App>, mut node: NodeHandle, dir: &Path) -> impl Future<Ou
             at_ms: now().wall_ms(),
             view: node.view(),
             condition: node.condition(),
-            sequenced_mask: stats.sequenced_mask,
+            sequenced: stats.sequenced,
             flushes: flush_counts(&stats),
         }
     };

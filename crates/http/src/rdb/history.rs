@@ -89,7 +89,7 @@ impl HistoryFile {
             let view = node.view();
             let here = origin_of(&view);
             if let Some(load) = &view.load
-                && load.databases != 0
+                && !load.databases.is_empty()
                 && Note::is_replacing(&load.note)
             {
                 self.update(|history| history.on_replacement(here)).await;

@@ -20,7 +20,6 @@ use mds_runtime::RdbCall;
 use mds_transfer::feed::{Abilities, Feed, PING, Progress, SILENCE_MS_MAX, Written};
 use mds_transfer::rdb::{Layout, Streamed, Writer};
 use mds_transfer::{Destination, Error, Result};
-use mds_types::database::DATABASE_COUNT;
 use tempfile::SpooledTempFile;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_blocking;
@@ -142,12 +141,12 @@ pub(super) async fn serve(
     let is_online = link.state().progress.silence_ms(0).is_some();
     let why = match &ended {
         _ if link.pieces.is_closed() && is_online => None,
-        _ if link.pieces.is_closed() => Some(
+        _ if link.pieces.is_closed() => Some(format!(
             "the replica has closed the connection before it had loaded its copy: see its log. \
-             A copy needs `databases 16`, Redis 7 for streams and function libraries, and the JSON \
-             module for documents"
-                .to_owned(),
-        ),
+             A copy needs `databases {}`, Redis 7 for streams and function libraries, and the JSON \
+             module for documents",
+            link.app.database.view().databases
+        )),
         Error::Refused(why) if has_dropped => Some(format!(
             "{why}. It has dropped a transaction, so it counts as having no modules, and as \
              Redis 6 unless its version is known, until it has been disconnected for 10 s"
@@ -179,7 +178,7 @@ fn copy_writer<F: Destination>(
     let mut writer = Writer::new(destination, abilities.dialect());
     writer.name_stream(&link.id, link.offset);
     // After a `SELECT` that fails, a replica would write into the wrong database.
-    writer.require_database(u64::from(DATABASE_COUNT) - 1);
+    writer.require_database(abilities.databases.last().into());
     writer
 }
 
@@ -276,10 +275,11 @@ impl Link {
     /// Returns once the replica has loaded the copy.
     async fn send_copy(&self, snapshots: &Arc<NodeSnapshots>, options: RdbOptions) -> Result<Feed> {
         let mut abilities = Abilities::of(options.valkey_version, options.is_redis_8);
+        abilities.databases = self.app.database.view().databases;
         abilities.has_multi_key_delete = options.is_server();
         if options.is_server() {
             let ReplicaLink { host, port, .. } = &self.described;
-            match probe::lacks(host, *port as u16).await {
+            match probe::lacks(host, *port as u16, abilities.databases).await {
                 Some(lacks) => abilities.remove(lacks)?,
                 None => abilities.on_silence(self.has_data),
             }

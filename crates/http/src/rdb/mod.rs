@@ -182,7 +182,7 @@ fn export(
     sink: &mut dyn Sink,
 ) -> Result<Vec<String>> {
     let records = records_of(snapshots, cut);
-    let databases = Mapping::All.pairs().into_iter();
+    let databases = Mapping::All.pairs(cut.databases).into_iter();
     let databases = databases.filter(|_| !options.has_only_functions);
     let export = Export {
         records: &records,

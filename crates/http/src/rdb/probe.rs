@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use mds_transfer::feed::Lacks;
+use mds_types::database::DatabaseCount;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -15,9 +16,9 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_secs(2);
 const REPLY_BYTES_MAX: u64 = 64 * 1024;
 
-/// Each is answered in one line. The first four lack their arguments, so they only show whether the
-/// server knows them, which it says even without a password.
-const QUESTIONS: &str = "GETEX\r\nPEXPIRETIME\r\nXNACK\r\nJSON.GET\r\nSELECT 15\r\n";
+/// Each is answered in one line. They lack their arguments, so they only show whether the server
+/// knows them, which it says even without a password.
+const QUESTIONS: &str = "GETEX\r\nPEXPIRETIME\r\nXNACK\r\nJSON.GET\r\n";
 
 /// What has arrived in time. Empty if the server cannot be reached, as with TLS.
 async fn ask(host: &str, port: u16, commands: &str) -> String {
@@ -58,8 +59,9 @@ fn keys_in(info: &str) -> Keys {
 }
 
 /// `None` unless it answers all questions.
-pub(super) async fn lacks(host: &str, port: u16) -> Option<Lacks> {
-    lacks_in(&ask(host, port, QUESTIONS).await)
+pub(super) async fn lacks(host: &str, port: u16, databases: DatabaseCount) -> Option<Lacks> {
+    let questions = format!("{QUESTIONS}SELECT {}\r\n", databases.last());
+    lacks_in(&ask(host, port, &questions).await)
 }
 
 fn lacks_in(replies: &str) -> Option<Lacks> {

@@ -160,7 +160,7 @@ impl PageOptions {
             let is_other = |keyspace| keyspace != Keyspace::Database(*database);
             let prefix = prefix(*database);
             self.keyspace.is_some_and(is_other)
-                || !self.user.may_use_name(Naming::Stored, &prefix, Need::READ)
+                || !self.user.may_use_name(Naming::Stored, prefix, Need::READ)
         };
         let left_out = |key: &[u8]| database_of(key).filter(is_left_out);
         loop {

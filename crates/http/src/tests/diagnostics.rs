@@ -172,7 +172,7 @@ fn clients_are_counted_in_full_however_few_are_listed() {
 fn count(at_ms: u64, databases: &[(u8, u64)]) -> Count {
     let mut inventory = Inventory::default();
     for &(number, keys) in databases {
-        let partition: PartitionId = partition_of(&prefix(number), 16);
+        let partition: PartitionId = partition_of(prefix(number), 16);
         let totals = Totals {
             keys,
             bytes: keys * 10,

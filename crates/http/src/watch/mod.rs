@@ -163,7 +163,7 @@ pub(super) async fn databases_of(app: &App, survivors: &[NodeId]) -> Vec<Databas
     surveyor.ask(app).await;
     let report = |node: &NodeId| surveyor.said.get(node)?.report.as_deref();
     let reports: Vec<_> = survivors.iter().map(report).collect();
-    mds_health::databases_after_loss(&reports)
+    mds_health::databases_after_loss(&reports, app.database.view().databases)
 }
 
 /// Asks the members now which databases may be inconsistent if these nodes are removed by force.
@@ -171,7 +171,8 @@ pub(super) async fn inconsistent_without(app: &App, lost: &BTreeSet<NodeId>) -> 
     let mut surveyor = Surveyor::default();
     surveyor.ask(app).await;
     let report = |node: &NodeId| surveyor.said.get(node)?.report.as_deref();
-    mds_health::inconsistent_without(&app.database.view().rings.current, lost, report)
+    let view = app.database.view();
+    mds_health::inconsistent_without(&view.rings.current, view.databases, lost, report)
 }
 
 pub(super) async fn health(State(app): Shared) -> Response {

@@ -5,7 +5,7 @@
 mod hot_keys;
 
 use bytes::Bytes;
-use mds_types::database::{PREFIX_BYTES, database_of};
+use mds_types::database::{client_name, database_of};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::LatencyHistogram;
@@ -98,7 +98,7 @@ impl KeyName {
 
 fn without_prefix(database: Option<u8>, key: &[u8]) -> (Option<u8>, &[u8]) {
     match (database, database_of(key)) {
-        (None, stored_in @ Some(_)) => (stored_in, &key[PREFIX_BYTES..]),
+        (None, stored_in @ Some(_)) => (stored_in, client_name(key)),
         _ => (database, key),
     }
 }

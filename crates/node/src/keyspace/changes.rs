@@ -142,6 +142,7 @@ impl ChangeFeed {
         let silent = core.view.other_members().filter(is_silent).collect();
         let mut report = std::mem::take(&mut self.report);
         report.changes.append(&mut self.own);
+        self.witnesses.set_databases(core.view.databases);
         report.coverage = self.witnesses.update(silent, &core.rings);
         report.has_gap |= self.witnesses.take_gap();
         if report.has_gap || !report.changes.is_empty() {

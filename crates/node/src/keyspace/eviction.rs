@@ -39,7 +39,7 @@ use mds_dynamo::net::links::Links;
 use mds_dynamo::rings::RingMap;
 use mds_exec::Maintenance;
 use mds_storage::store::PartitionState;
-use mds_types::database::{client_key, database_of, prefix};
+use mds_types::database::{DatabaseSet, client_key, database_of, prefix};
 use mds_types::{EvictionPolicy, Hlc};
 
 use super::gc::Flow;
@@ -154,10 +154,10 @@ impl Evictor {
         (view.size_caps.get(&database)).is_some_and(|cap| bytes() > Some(*cap))
     }
 
-    /// The databases with a limit in which this replica has a gap, one bit for each.
-    pub(crate) fn gaps(&self) -> u32 {
+    /// The databases with a limit in which this replica has a gap.
+    pub(crate) fn gaps(&self) -> DatabaseSet {
         let with_gap = self.databases.iter().filter(|(_, state)| state.has_gap);
-        with_gap.map(|(number, _)| 1 << number).sum()
+        with_gap.map(|(number, _)| *number).collect()
     }
 
     /// What was written and evicted since the last call.
@@ -193,8 +193,7 @@ impl Evictor {
                 continue;
             }
             let message = Message::KeysRead(KeysRead { hashes });
-            let partition =
-                mds_types::slot::partition_of(&prefix(*number), rings.partition_count());
+            let partition = mds_types::slot::partition_of(prefix(*number), rings.partition_count());
             // A node has no link to itself.
             for node in rings.write_replicas(partition).nodes() {
                 links.tell(*node, &message);
@@ -255,9 +254,9 @@ impl Evictor {
     /// Keeps a cache for each database with a limit that the store holds, tells it of flushes, and
     /// decides whether this node evicts.
     fn follow_store(&mut self, cx: &mut Context<'_>) {
-        let entry_of = |number| Some(cx.ledger?.partition(cx.partition_of(&prefix(number))));
+        let entry_of = |number| Some(cx.ledger?.partition(cx.partition_of(prefix(number))));
         let is_wanted = |number: &u8| {
-            let replicas = cx.rings.write_replicas(cx.partition_of(&prefix(*number)));
+            let replicas = cx.rings.write_replicas(cx.partition_of(prefix(*number)));
             cx.view.limit_or_cap_of(*number).is_some()
                 && replicas.nodes().contains(&cx.view.me)
                 && entry_of(*number).is_some_and(|it| it.state == PartitionState::Held)
@@ -326,7 +325,7 @@ impl Evictor {
     fn watch(&mut self, cx: &mut Context<'_>) -> u64 {
         self.last_id += 1;
         let id = self.last_id;
-        let databases = self.databases.keys().map(|number| 1 << number).sum();
+        let databases = self.databases.keys().copied().collect();
         cx.store.batch.cache_watch = Some(CacheWatch { id, databases });
         id
     }

@@ -252,7 +252,7 @@ impl Collector {
 
     /// A database is flushed, so a scan has to find its keys.
     pub(crate) fn note_flush(&mut self, cx: &Context<'_>, database: u8) {
-        let partition = cx.partition_of(&prefix(database));
+        let partition = cx.partition_of(prefix(database));
         self.scans.missed(partition, cx.now.mono_ns);
     }
 

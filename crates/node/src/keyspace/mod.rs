@@ -138,7 +138,7 @@ impl Context<'_> {
 
     /// The first of the most able replicas that have no gap in a database with a limit.
     fn evictor(&self, database: u8) -> Option<NodeId> {
-        let replicas = self.replicas(self.partition_of(&prefix(database)));
+        let replicas = self.replicas(self.partition_of(prefix(database)));
         self.ranking().evictor(database, &replicas)
     }
 

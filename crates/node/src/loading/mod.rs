@@ -21,7 +21,7 @@ mod fence;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_exec::Program;
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
+use mds_types::database::{LIBRARIES, before_keys, database_of, prefix};
 use mds_types::slot::partition_of;
 use mds_types::{PartitionId, planted};
 
@@ -42,8 +42,8 @@ pub(crate) fn holds_load(view: &ClusterView, partition: PartitionId, count: u16)
     let load = view.load.as_ref().filter(|_| !planted!(SweepWhileLoading));
     load.filter(|_| view.load_prefixes.is_empty())
         .is_some_and(|load| {
-            let mut loading = (0..DATABASE_COUNT).filter(|it| load.includes(Some(*it)));
-            load.includes(None) || loading.any(|it| partition_of(&prefix(it), count) == partition)
+            let mut loading = load.databases.iter();
+            load.includes(None) || loading.any(|it| partition_of(prefix(it), count) == partition)
         })
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
         Op::Scan { after, .. } => {
             let database = match after {
                 None => None,
-                Some(after) => Some((0..DATABASE_COUNT).find(|it| before_keys(*it) == after)?),
+                Some(after) => Some(load.databases.iter().find(|it| before_keys(*it) == after)?),
             };
             load.includes(database).then_some(database)?
         }

@@ -212,7 +212,7 @@ impl CatchUp {
         if self.asked.is_some() || now_ns < self.search.not_before_ns {
             return;
         }
-        let mut sources = cx.acceptors(&prefix(cx.database)).nodes().to_vec();
+        let mut sources = cx.acceptors(prefix(cx.database)).nodes().to_vec();
         if self.search.refused_pages >= REFUSED_PAGES_MAX {
             self.search.gives_way_to = sources;
             return;

@@ -255,7 +255,7 @@ impl Forwarder {
         if has_client {
             return false;
         }
-        let acceptors = cx.acceptors(&prefix(cx.database));
+        let acceptors = cx.acceptors(prefix(cx.database));
         let agrees = |index: &usize| ranking.has_lost(acceptors.nodes()[*index], sequencer);
         let agreeing = cx.usable(&acceptors).iter().filter(agrees).collect();
         !cx.rings.sequence_needs(&acceptors).are_met_by(agreeing)

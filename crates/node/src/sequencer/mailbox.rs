@@ -12,7 +12,7 @@ use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Acceptor, Batch};
 use mds_storage::store::{Ledger, PartitionLedger, PartitionState};
-use mds_types::database::prefix;
+use mds_types::database::{DatabaseSet, prefix};
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 
 use super::command::{Answer, Command, Origin, answer_from_wire, answer_to_wire};
@@ -106,11 +106,11 @@ pub(super) struct Mailbox {
     pub role_messages: VecDeque<(u8, RoleMessage)>,
     pub outputs: Vec<Output>,
     pub runs: VecDeque<Box<Run>>,
-    /// One bit for each database whose forwarder, or sequencer, may have something to do.
-    pub woken_forwarders: u16,
-    pub woken_terms: u16,
-    /// One bit for each database whose next batch waits for the commands of the next turn.
-    pub polling_terms: u16,
+    /// The databases whose forwarder, or sequencer, may have something to do.
+    pub woken_forwarders: DatabaseSet,
+    pub woken_terms: DatabaseSet,
+    /// The databases whose next batch waits for the commands of the next turn.
+    pub polling_terms: DatabaseSet,
     /// Commands in all forwarders.
     pub unanswered: usize,
     /// The bytes of other nodes' commands that wait at the sequencers of this node.
@@ -120,11 +120,9 @@ pub(super) struct Mailbox {
 
 impl Mailbox {
     pub(super) fn has_work(&self) -> bool {
-        !self.role_messages.is_empty() || self.woken_forwarders | self.woken_terms != 0
-    }
-
-    pub(super) fn wake_terms(&mut self) {
-        self.woken_terms = u16::MAX;
+        !self.role_messages.is_empty()
+            || !self.woken_forwarders.is_empty()
+            || !self.woken_terms.is_empty()
     }
 }
 
@@ -156,7 +154,7 @@ impl<'a> DerefMut for Scope<'a> {
 
 impl Scope<'_> {
     pub(super) fn partition(&self) -> PartitionId {
-        self.partition_of(&prefix(self.database))
+        self.partition_of(prefix(self.database))
     }
 
     /// The ledger's entry of the database's partition, once the store is open.
@@ -174,10 +172,10 @@ impl Scope<'_> {
     /// The replicas that may be the sequencer, in order of preference: those that are read, unless
     /// all of them are lost.
     pub(super) fn candidates(&self) -> Replicas {
-        let readable = self.proposers(&prefix(self.database));
+        let readable = self.proposers(prefix(self.database));
         let excluded = &self.rings.rings().excluded;
         match readable.nodes().iter().all(|node| excluded.contains(node)) {
-            true => self.acceptors(&prefix(self.database)),
+            true => self.acceptors(prefix(self.database)),
             false => readable,
         }
     }
@@ -192,7 +190,7 @@ impl Scope<'_> {
 
     /// How much longer than its timeout a step may take, because a replica's disk is slow.
     pub(super) fn grace_ns(&self) -> u64 {
-        let acceptors = || self.acceptors(&prefix(self.database));
+        let acceptors = || self.acceptors(prefix(self.database));
         self.ranking().grace_ns(acceptors)
     }
 
@@ -200,7 +198,7 @@ impl Scope<'_> {
     pub(super) fn span_ns(&self) -> u64 {
         match self.config.farthest.is_zero() {
             true => 0,
-            false => self.farthest_ns(&self.acceptors(&prefix(self.database))),
+            false => self.farthest_ns(&self.acceptors(prefix(self.database))),
         }
     }
 
@@ -232,12 +230,12 @@ impl Scope<'_> {
 
     /// Has the forwarder look at its commands before the turn ends.
     pub(super) fn wake_forwarder(&mut self) {
-        self.mailbox.woken_forwarders |= 1 << self.database;
+        self.mailbox.woken_forwarders.insert(self.database);
     }
 
     /// Has the sequencer take its next step before the turn ends.
     pub(super) fn wake_term(&mut self) {
-        self.mailbox.woken_terms |= 1 << self.database;
+        self.mailbox.woken_terms.insert(self.database);
     }
 
     pub(super) fn output(&mut self, output: Output) {

@@ -41,6 +41,7 @@ mod backlog;
 mod catch_up;
 mod command;
 mod count;
+mod databases;
 mod early_reads;
 mod fetch;
 pub(crate) mod first_batch;
@@ -75,9 +76,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mds_protocol::sequence::Acceptor;
-use mds_storage::store::{Acceptors, Ledger};
-use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
-use mds_types::{Epoch, NodeId, TopologyVersion, Version};
+use mds_storage::store::{Acceptors, Ledger, PartitionState};
+use mds_types::database::{DatabaseCount, DatabaseSet, database_of, slot_of_database};
+use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion, Version};
 
 use crate::api::ScriptSettings;
 use crate::store_io::ReplyTo;
@@ -87,6 +88,7 @@ pub(crate) use command::{Action, Command, Origin};
 pub(crate) use requests::sequencer_of;
 pub(crate) use run::{Run, RunDone};
 
+use databases::Databases;
 pub(crate) use forwarder::EVICTION_AGE_NS_MAX;
 use forwarder::Forwarder;
 use mailbox::{Mailbox, Output, Scope, ToForwarder, ToSequencer};
@@ -99,7 +101,7 @@ const EPOCHS_WANTED_EVERY_NS: u64 = 20_000_000_000;
 
 /// The state of all roles for all databases.
 pub(crate) struct Sequencers {
-    databases: Vec<Database>,
+    databases: Databases,
     mailbox: Mailbox,
     ledger: Option<Arc<Ledger>>,
     scans: Vec<wiring::WaitingScan>,
@@ -132,7 +134,7 @@ struct Database {
 impl Default for Sequencers {
     fn default() -> Sequencers {
         Sequencers {
-            databases: (0..DATABASE_COUNT).map(|_| Database::default()).collect(),
+            databases: Databases::default(),
             mailbox: Mailbox::default(),
             ledger: None,
             scans: Vec::new(),
@@ -148,9 +150,9 @@ impl Default for Sequencers {
 impl Sequencers {
     pub(crate) fn on_store_open(&mut self, ledger: Arc<Ledger>, acceptors: &Acceptors) {
         self.ledger = Some(ledger);
-        for (number, database) in (0..).zip(&mut self.databases) {
+        for number in DatabaseCount::MAX.all() {
             if let Some(acceptor) = acceptors.get(&slot_of_database(number)) {
-                database.replica.restore(acceptor.clone());
+                self.databases[number].replica.restore(acceptor.clone());
             }
         }
     }
@@ -161,12 +163,12 @@ impl Sequencers {
 
     /// This node's acceptor of a database, as the store last reported it.
     pub(crate) fn acceptor(&self, database: u8) -> &Acceptor {
-        self.databases[usize::from(database)].replica.acceptor()
+        self.databases[database].replica.acceptor()
     }
 
     /// The clock, the rings or a deadline may let the sequencers on this node go on.
     pub(crate) fn wake(&mut self) {
-        self.mailbox.wake_terms();
+        self.mailbox.woken_terms = self.with_term_that(|_| true);
     }
 
     /// Commands of this node that are not answered yet.
@@ -181,12 +183,13 @@ impl Sequencers {
 
     /// Whether a sequencer waits for the input of one more turn.
     pub(crate) fn wants_poll(&self) -> bool {
-        self.mailbox.polling_terms != 0
+        !self.mailbox.polling_terms.is_empty()
     }
 
     /// That input has arrived, if there was any.
     pub(crate) fn on_polled(&mut self) {
-        self.mailbox.woken_terms |= std::mem::take(&mut self.mailbox.polling_terms);
+        let polled = std::mem::take(&mut self.mailbox.polling_terms);
+        self.mailbox.woken_terms.insert_all(polled);
     }
 
     /// The runs that wait for the driver.
@@ -219,31 +222,44 @@ impl Sequencers {
 
     /// The slots of the databases whose acceptor on this node is forgotten.
     pub(crate) fn forgotten_slots(&self) -> impl Iterator<Item = u16> {
-        let databases = (0..).zip(&self.databases);
+        let databases = self.databases.numbered();
         let forgotten = databases.filter(|(_, it)| it.replica.is_forgotten());
         forgotten.map(|(number, _)| slot_of_database(number))
     }
 
-    /// The databases whose sequencer is this node, one bit for each.
-    pub(crate) fn leading(&self) -> u16 {
-        let terms = self.databases.iter().map(|it| it.term.as_deref());
-        let leads = terms.map(|term| term.is_some_and(|term| term.is_established));
-        leads.rfold(0, |mask, leads| mask << 1 | u16::from(leads))
+    /// The databases whose sequencer is this node.
+    pub(crate) fn leading(&self) -> DatabaseSet {
+        self.with_term_that(|term| term.is_established)
     }
 
-    /// One bit for each database, set if this node cannot go on building one of its indexes.
-    pub(crate) fn stalled_builds(&self) -> u16 {
-        let terms = self
-            .databases
-            .iter()
-            .map(|database| database.term.as_deref());
-        let stalls = terms.map(|term| term.is_some_and(|term| term.builds.stall().is_some()));
-        stalls.rfold(0, |mask, is_stalled| mask << 1 | u16::from(is_stalled))
+    /// The databases in which this node cannot go on building an index.
+    pub(crate) fn stalled_builds(&self) -> DatabaseSet {
+        self.with_term_that(|term| term.builds.stall().is_some())
+    }
+
+    fn with_term_that(&self, holds: impl Fn(&Term) -> bool) -> DatabaseSet {
+        let databases = self.databases.numbered();
+        let chosen = databases.filter(|(_, it)| it.term.as_deref().is_some_and(&holds));
+        chosen.map(|(number, _)| number).collect()
+    }
+
+    /// Whether this replica holds a partition, and has never seen the database with this prefix.
+    pub(crate) fn holds_nothing_of(&self, prefix: &[u8], partition: PartitionId) -> bool {
+        let is_held = |ledger: &Ledger| ledger.partition(partition).state == PartitionState::Held;
+        database_of(prefix).is_some_and(|number| !self.databases.numbers().contains(number))
+            && self.ledger.as_deref().is_some_and(is_held)
+    }
+
+    /// The number of databases up to the last one that is in use on this node.
+    pub(crate) fn count_in_use(&self) -> DatabaseCount {
+        let numbers = self.databases.numbers().iter();
+        numbers.fold(DatabaseCount::BASE, DatabaseCount::including)
     }
 
     /// Whether this node is the sequencer of a key's database.
     pub(crate) fn leads(&self, key: &[u8]) -> bool {
-        database_of(key).is_some_and(|number| self.leading() & 1 << number != 0)
+        let term = database_of(key).and_then(|number| self.databases[number].term.as_ref());
+        term.is_some_and(|term| term.is_established)
     }
 
     /// The databases of which this replica has missed batches.
@@ -253,7 +269,7 @@ impl Sequencers {
 
     /// Whether this replica is still merging batches of a database that it has missed.
     pub(crate) fn is_catching_up(&self, database: u8) -> bool {
-        let replica = &self.databases[usize::from(database)].replica;
+        let replica = &self.databases[database].replica;
         replica.catch_up.is_active()
     }
 
@@ -267,7 +283,7 @@ impl Sequencers {
     /// The store has refused records of these databases, because it lacks their batches.
     pub(crate) fn on_lagging(&mut self, databases: impl IntoIterator<Item = u8>) {
         for database in databases {
-            self.databases[usize::from(database)].replica.is_behind = true;
+            self.databases[database].replica.is_behind = true;
         }
     }
 
@@ -293,7 +309,7 @@ impl Sequencers {
     /// Samples the runs on worker threads, and returns the longest wait among them.
     pub(crate) fn sample_runs(&mut self, now_ns: u64) -> u64 {
         let mut longest_ns = 0;
-        for database in &mut self.databases {
+        for database in self.databases.iter_mut() {
             database.abandoned.take_if(|watch| !watch.is_alive());
             let term = database.term.as_deref_mut().filter(|it| it.is_running());
             let current = term.map(|term| &mut term.worker);

@@ -114,7 +114,7 @@ impl OwnCopy {
     }
 
     fn begin_run(&mut self, cx: &mut Scope<'_>) {
-        let mut environment = environment_at(cx, &prefix(cx.database), 0);
+        let mut environment = environment_at(cx, prefix(cx.database), 0);
         environment.element_bytes_max = Some(cx.config.memory.budget().element);
         if std::mem::replace(&mut self.deliveries, cx.pubsub.deliveries) != self.deliveries {
             self.seen = self.seen.max(self.received);

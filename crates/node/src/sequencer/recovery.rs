@@ -51,7 +51,7 @@ impl Recovery {
         }
         // A node that is no replica has promised only under rings that have ended.
         let is_replica = cx.rings.holds_in(RingUse::BOTH, cx.partition(), cx.view.me);
-        let mut left = cx.acceptors(&prefix(cx.database)).nodes().to_vec();
+        let mut left = cx.acceptors(prefix(cx.database)).nodes().to_vec();
         left.retain(|node| {
             let is_excluded = cx.rings.rings().excluded.contains(node);
             is_replica && *node != cx.view.me && !is_excluded && !self.promised.contains_key(node)

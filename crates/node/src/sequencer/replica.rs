@@ -168,7 +168,7 @@ impl Replica {
     /// That epoch, if it can be verified now.
     pub(super) fn closable_gap(&self, cx: &Scope<'_>) -> Option<Epoch> {
         let gap = self.gap(cx)?;
-        let acceptors = cx.acceptors(&prefix(cx.database));
+        let acceptors = cx.acceptors(prefix(cx.database));
         let are_all_here = usize::from(cx.usable(&acceptors).len()) == acceptors.nodes().len();
         (are_all_here && cx.rings.stage() == RingStage::Stable).then_some(gap)
     }
@@ -463,7 +463,7 @@ impl Replica {
         }
         // A replica that has used half of its disk reserve leaves values to the others.
         if cx.disks.is_scarce(cx.view.me) && batch.writes().iter().any(|it| it.value().is_some()) {
-            let acceptors = cx.acceptors(&prefix(cx.database));
+            let acceptors = cx.acceptors(prefix(cx.database));
             let needs = || cx.rings.result_needs(&acceptors, 0);
             if cx.check_space(&acceptors, needs, true).is_ok() {
                 return Err(Status::Overloaded);

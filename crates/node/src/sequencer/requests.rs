@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mds_commands::Reply;
 use mds_dynamo::Core;
 use mds_dynamo::coordinator::write::{PlainWrite, Write};
-use mds_types::database::{DATABASE_COUNT, database_of};
+use mds_types::database::database_of;
 
 use super::sizes::SizeRequest;
 use super::{Action, Command, Origin};
@@ -20,9 +20,7 @@ pub(crate) fn sequencer_of(request: &Request) -> Option<u8> {
             database_of(key)
         }
         Op::Update { keys, .. } => database_of(keys.first()?),
-        Op::Flush { database, .. } | Op::Size { database } => {
-            Some(*database).filter(|number| *number < DATABASE_COUNT)
-        }
+        Op::Flush { database, .. } | Op::Size { database } => Some(*database),
         _ => None,
     }
 }

@@ -114,7 +114,7 @@ impl Term {
     pub(super) fn gather(&self, cx: &mut Scope<'_>, answered: usize) {
         let waiting = self.running.0.len() + self.queue.len();
         if waiting > 0 && (1..=GATHERED_MAX).contains(&answered) && waiting < GATHERED_MAX {
-            cx.mailbox.polling_terms |= 1 << cx.database;
+            cx.mailbox.polling_terms.insert(cx.database);
         }
     }
 
@@ -143,7 +143,7 @@ impl Term {
         self.gathering.take_if(|it| {
             !is_between_runs || cx.now.mono_ns >= it.until_ns || waiting >= it.commands
         });
-        self.gathering.is_some() || cx.mailbox.polling_terms & 1 << cx.database != 0
+        self.gathering.is_some() || cx.mailbox.polling_terms.contains(cx.database)
     }
 
     /// Begins a run for the commands that wait.
@@ -291,7 +291,7 @@ impl Term {
     }
 
     fn environment(&mut self, cx: &Scope<'_>) -> Environment {
-        let mut environment = environment_at(cx, &prefix(cx.database), 0);
+        let mut environment = environment_at(cx, prefix(cx.database), 0);
         environment.element_bytes_max = Some(cx.config.memory.budget().element);
         // A load cannot wait for space, and its cap is checked when it has ended.
         let is_over_cap = cx.is_over_cap && closed_in(cx.view, cx.database).is_none();
@@ -388,7 +388,7 @@ impl Term {
             self.advance_early_reads(cx);
         } else if unblock_clients(cx, &mut run) {
             self.phase = Phase::Ahead(run);
-            cx.mailbox.polling_terms |= 1 << cx.database;
+            cx.mailbox.polling_terms.insert(cx.database);
         } else if cx.node.links.announce_transfer(now_ns, run.bytes()) {
             self.phase = Phase::Announcing(run, now_ns + TRANSFER_NOTICE_NS);
         } else {

@@ -55,7 +55,7 @@ impl Layers {
     fn why_not_wait(&mut self, core: &mut Core, now: Now, request: &SizeRequest) -> Option<String> {
         let database = request.database;
         let are_all_here = self.with_database(core, now, database, |_, cx| {
-            let acceptors = cx.acceptors(&prefix(database));
+            let acceptors = cx.acceptors(prefix(database));
             usize::from(cx.usable(&acceptors).len()) == acceptors.nodes().len()
         });
         // No repair will come, so a count that meets the damage fails again and again.

@@ -120,7 +120,7 @@ impl Term {
         if let Some(holder) = holder.filter(|it| is_alternative(cx, *it, &search.avoided)) {
             return Err(ToForwarder::Elsewhere(holder));
         }
-        let acceptors = cx.acceptors(&prefix(cx.database));
+        let acceptors = cx.acceptors(prefix(cx.database));
         let needs = cx.rings.sequence_needs(&acceptors);
         let not_ready = || ToForwarder::Refused(RequestError::NotReady(NOT_SERVING.to_owned()));
         if !cx.is_serving || candidates.index_of(me).is_none() {
@@ -201,7 +201,7 @@ impl Term {
             Err(error) => return self.fail(error),
         };
         (self.ballot, self.ring) = (ballot, cx.rings.version());
-        self.acceptors = cx.acceptors(&prefix(cx.database));
+        self.acceptors = cx.acceptors(prefix(cx.database));
         self.positions = Default::default();
         let quorum = (&self.acceptors, cx.rings.sequence_needs(&self.acceptors));
         let request = self.request(cx, Step::Prepare);

@@ -11,7 +11,7 @@ use mds_dynamo::net::links::{Direction, LinkId};
 use mds_dynamo::rings::Replicas;
 use mds_dynamo::{CLOSED_BEHIND, Core};
 use mds_protocol::sequence::BatchId;
-use mds_types::database::{DATABASE_COUNT, database_of, prefix};
+use mds_types::database::{database_of, prefix};
 use mds_types::limits::COMMAND_BYTES_MAX;
 use mds_types::{Epoch, NodeId, Version};
 
@@ -61,7 +61,7 @@ impl Layers {
             scripts: &sequencers.scripts,
             is_over_cap,
         };
-        let result = call(&mut sequencers.databases[usize::from(number)], &mut scope);
+        let result = call(&mut sequencers.databases[number], &mut scope);
         if !self.sequencers.mailbox.outputs.is_empty() {
             for output in std::mem::take(&mut self.sequencers.mailbox.outputs) {
                 self.on_output(core, now, number, output);
@@ -76,7 +76,14 @@ impl Layers {
         now: Now,
         mut call: impl FnMut(&mut Database, &mut Scope<'_>),
     ) {
-        for number in 0..DATABASE_COUNT {
+        let databases = &mut self.sequencers.databases;
+        // A replica needs a batch of each database that it gains, even of one that it has not seen.
+        if core.rings.next().is_some() {
+            for number in core.view.databases.all() {
+                databases.open(number);
+            }
+        }
+        for number in databases.numbers().iter() {
             self.with_database(core, now, number, &mut call);
         }
     }
@@ -85,12 +92,12 @@ impl Layers {
         match output {
             Output::Answer(origin, answer) => self.on_answer(core, now, origin, answer),
             Output::ReadElsewhere(seen) => {
-                let own_copy = &mut self.sequencers.databases[usize::from(database)].own_copy;
+                let own_copy = &mut self.sequencers.databases[database].own_copy;
                 own_copy.on_forwarded_answer(seen);
-                self.sequencers.mailbox.woken_forwarders |= 1 << database;
+                self.sequencers.mailbox.woken_forwarders.insert(database);
             }
             Output::Accepting(batch) => {
-                let own_copy = &mut self.sequencers.databases[usize::from(database)].own_copy;
+                let own_copy = &mut self.sequencers.databases[database].own_copy;
                 own_copy.on_batch(batch.header().top);
                 for record in batch.writes() {
                     self.on_change(core, now, record, Source::Write);
@@ -98,21 +105,21 @@ impl Layers {
             }
             // After a term the clients move to the next sequencer, and keep their order there.
             Output::BatchRefused | Output::TermEnded => {
-                self.unblock(core, now, |it| it.unblock_prefix(&prefix(database)))
+                self.unblock(core, now, |it| it.unblock_prefix(prefix(database)))
             }
             Output::Unblocked(clients) => self.unblock(core, now, |_| clients),
             Output::Committed(batch, _) if batch.header().is_flush => {
                 self.keyspace.changes.note_flush();
             }
             Output::Committed(batch, number) => {
-                let forwarder = &mut self.sequencers.databases[usize::from(database)].forwarder;
+                let forwarder = &mut self.sequencers.databases[database].forwarder;
                 let writer = number.and_then(|number| forwarder.tag_of(number));
                 for record in batch.writes() {
                     self.keyspace.changes.note(&record.key, writer);
                 }
             }
             Output::Flushed => {
-                self.unblock(core, now, |it| it.unblock_prefix(&prefix(database)));
+                self.unblock(core, now, |it| it.unblock_prefix(prefix(database)));
                 self.with_keyspace(core, now, |it, cx| it.gc.note_flush(cx, database));
             }
             Output::ReadFailed => core.abilities.work.note_failed_read(now.mono_ns),
@@ -198,6 +205,10 @@ impl Layers {
         (database, origin, command): (u8, Origin, Command),
         (deadline_ns, is_patient): (u64, bool),
     ) -> Result<(), RequestError> {
+        let count = core.view.databases;
+        count
+            .check(database.into())
+            .map_err(RequestError::BadRequest)?;
         command.keys.iter().try_for_each(check_key)?;
         if command
             .keys
@@ -277,7 +288,7 @@ impl Layers {
             role_message,
             RoleMessage::ToSequencer(_) | RoleMessage::Request(_)
         );
-        if let Ok(database @ ..DATABASE_COUNT) = u8::try_from(database)
+        if let Ok(database) = u8::try_from(database)
             && is_request == (direction == Direction::Accepted)
         {
             let _ = core.clock.observe(core.time.stamping_us(now), clock);
@@ -325,11 +336,6 @@ impl Layers {
     /// commands of the turn.
     pub(crate) fn step_sequencers(&mut self, core: &mut Core, now: Now) {
         let mailbox = &mut self.sequencers.mailbox;
-        let take_first = |bits: &mut u16| {
-            let first = bits.trailing_zeros() as u8;
-            *bits &= bits.wrapping_sub(1);
-            (first < DATABASE_COUNT).then_some(first)
-        };
         if let Some((database, role_message)) = mailbox.role_messages.pop_front() {
             self.on_role_message(
                 core,
@@ -338,15 +344,13 @@ impl Layers {
                 (core.view.me, ReplyTo::Me),
                 role_message,
             );
-        } else if let Some(database) = take_first(&mut mailbox.woken_forwarders) {
+        } else if let Some(database) = mailbox.woken_forwarders.pop_first() {
             self.with_database(core, now, database, |it, cx| {
                 it.own_copy.advance(cx, &it.replica, &mut it.forwarder);
                 it.forwarder.flush(cx, it.replica.holder())
             });
-        } else if let Some(database) = take_first(&mut mailbox.woken_terms)
-            && self.sequencers.databases[usize::from(database)]
-                .term
-                .is_some()
+        } else if let Some(database) = mailbox.woken_terms.pop_first()
+            && self.sequencers.databases[database].term.is_some()
         {
             self.with_database(core, now, database, Database::advance);
         }
@@ -462,14 +466,14 @@ impl Layers {
     /// Whether this replica may store a plain write of a key, or take part in a Paxos round on it.
     pub(crate) fn admits_unsequenced(&self, key: &[u8]) -> bool {
         database_of(key).is_none_or(|database| {
-            let replica = &self.sequencers.databases[usize::from(database)].replica;
+            let replica = &self.sequencers.databases[database].replica;
             !replica.is_fenced() || mds_types::planted!(WeakWritePassesSequencer)
         })
     }
 
     /// Whether a batch may have given a key elements after a command found none.
     pub(crate) fn has_batch_changed(&self, key: &[u8], seen: Version) -> bool {
-        let database = database_of(key).map(|it| &self.sequencers.databases[usize::from(it)]);
+        let database = database_of(key).map(|it| &self.sequencers.databases[it]);
         database.is_some_and(|it| it.replica.has_changed_since(key, seen))
     }
 
@@ -499,11 +503,12 @@ impl Layers {
             } => (*partition, &prefix[..]),
             _ => return core.store.ask(ticket, query),
         };
-        let databases = (0..).zip(&self.sequencers.databases);
+        let databases = self.sequencers.databases.numbered();
         let pending = databases.filter_map(|(number, it)| Some((number, it.replica.undecided()?)));
         let is_read = |(number, _): &(u8, BatchId)| {
             let prefix = prefix(*number);
-            core.partition_of(&prefix) == partition && after[..after.len().min(4)] <= prefix[..]
+            core.partition_of(prefix) == partition
+                && after[..after.len().min(prefix.len())] <= *prefix
         };
         let batches: Vec<(u8, BatchId)> = pending.filter(is_read).collect();
         if batches.is_empty() {
@@ -528,8 +533,7 @@ impl Layers {
         let grace_ns = core.ranking().grace_ns(Replicas::default);
         for mut scan in std::mem::take(&mut self.sequencers.scans) {
             let databases = &self.sequencers.databases;
-            let is_undecided =
-                |(it, id): &(u8, _)| databases[usize::from(*it)].replica.is_undecided(*id);
+            let is_undecided = |(it, id): &(u8, _)| databases[*it].replica.is_undecided(*id);
             scan.batches.retain(is_undecided);
             match (
                 scan.batches.is_empty(),

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use bytes::{Buf, BufMut, Bytes};
 use mds_protocol::quorum::REPLICAS_JOINT_MAX;
 use mds_types::changes::{ChangePage, Frontier};
-use mds_types::database::{LIBRARIES, database_of};
+use mds_types::database::{BASE_DATABASES, DatabaseCount, DatabaseSet, LIBRARIES, database_of};
 use mds_types::flush::FlushRecord;
 use mds_types::{DecodeError, NodeId, PartitionId, Record};
 
@@ -99,6 +99,8 @@ pub struct Snapshot {
     pub id: u64,
     /// Its instant, in milliseconds since 1970.
     pub at_ms: u64,
+    /// The databases that it has.
+    pub databases: DatabaseCount,
     /// The keyspaces that are left out.
     pub loading: Keyspaces,
     /// If any, only the keys of those keyspaces that begin with one of these were closed. A read of
@@ -118,31 +120,43 @@ pub struct Snapshot {
 
 /// A set of keyspaces: one bit for each database, and then one for the Cluster port.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Keyspaces(u32);
+pub struct Keyspaces {
+    databases: DatabaseSet,
+    has_cluster_port: bool,
+}
 
 impl Keyspaces {
-    const CLUSTER_PORT: u8 = 16;
-
     /// These and the keyspaces that a load is filling.
     #[must_use]
-    pub(crate) fn with(self, load: Option<&mds_cluster::state::Load>) -> Keyspaces {
-        let load = load.filter(|load| !load.is_handover());
-        let bits = load.map_or(0, |load| {
-            u32::from(load.databases) | u32::from(load.has_cluster_keys) << Self::CLUSTER_PORT
-        });
-        Keyspaces(self.0 | bits)
+    pub(crate) fn with(mut self, load: Option<&mds_cluster::state::Load>) -> Keyspaces {
+        if let Some(load) = load.filter(|load| !load.is_handover()) {
+            self.databases.insert_all(load.databases);
+            self.has_cluster_port |= load.has_cluster_keys;
+        }
+        self
+    }
+
+    /// Its databases.
+    pub fn databases(self) -> DatabaseSet {
+        self.databases
     }
 
     /// Whether it has a database. `None` stands for the keys of the Cluster port.
     pub fn includes(self, database: Option<u8>) -> bool {
-        self.0 >> database.unwrap_or(Self::CLUSTER_PORT) & 1 == 1
+        database.map_or(self.has_cluster_port, |it| self.databases.contains(it))
     }
 
     /// Whether a stored key belongs to one of them.
     pub(crate) fn hold(self, key: &[u8]) -> bool {
-        self.0 != 0 && self.includes(database_of(key)) && key != LIBRARIES
+        self.includes(database_of(key)) && key != LIBRARIES
     }
 }
+
+/// In a token, these bits follow those of the base databases that are loading.
+const LOADS_CLUSTER_PORT: u32 = 1 << 16;
+/// The token names a database from 16 on. It then has a list of such databases behind each mask,
+/// and a list of their flushes behind those of the base databases.
+const HAS_LISTS: u32 = 1 << 17;
 
 /// All that a node needs to read one partition of a snapshot. The client keeps it, so that any node
 /// can serve the next page.
@@ -161,8 +175,8 @@ pub struct Token {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Member {
     pub(crate) node: NodeId,
-    /// The databases whose pending batch on this replica belongs to the snapshot, one bit for each.
-    pub(crate) pending: u16,
+    /// The databases whose pending batch on this replica belongs to the snapshot.
+    pub(crate) pending: DatabaseSet,
 }
 
 impl Token {
@@ -173,7 +187,8 @@ impl Token {
 
     /// The timestamp of the last flush of each database in the partition that has had one.
     pub fn flushes(&self) -> impl Iterator<Item = (u8, u64)> {
-        (0..)
+        DatabaseCount::MAX
+            .all()
             .zip(self.flushes.iter().copied())
             .filter(|(_, at)| *at > 0)
     }
@@ -185,12 +200,36 @@ impl fmt::Display for Token {
         bytes.put_u64(self.snapshot);
         bytes.put_u16(self.partition.0);
         bytes.put_u64(self.at_ms);
-        bytes.put_u32(self.loading.0);
-        bytes.put_u8(self.flushes.len() as u8);
-        self.flushes.iter().for_each(|it| bytes.put_u64(*it));
+        let loading = self.loading.databases;
+        let base_flushes = &self.flushes[..self.flushes.len().min(BASE_DATABASES.into())];
+        let flushed = DatabaseSet::from_iter(self.flushes().map(|(database, _)| database));
+        let mut named = flushed;
+        named.insert_all(loading);
+        for member in &self.members {
+            named.insert_all(member.pending);
+        }
+        let has_lists = !named.others().is_empty();
+        let put_list = |bytes: &mut Vec<u8>, set: DatabaseSet| {
+            if has_lists {
+                let others = set.others();
+                bytes.put_u8(others.len() as u8);
+                bytes.put_slice(&others);
+            }
+        };
+        let flags = (u32::from(self.loading.has_cluster_port) * LOADS_CLUSTER_PORT)
+            | (u32::from(has_lists) * HAS_LISTS);
+        bytes.put_u32(u32::from(loading.base_bits()) | flags);
+        put_list(&mut bytes, loading);
+        bytes.put_u8(base_flushes.len() as u8);
+        base_flushes.iter().for_each(|it| bytes.put_u64(*it));
+        put_list(&mut bytes, flushed);
+        for database in flushed.others() {
+            bytes.put_u64(self.flushes[usize::from(database)]);
+        }
         for member in &self.members {
             bytes.put_u64(member.node.0);
-            bytes.put_u16(member.pending);
+            bytes.put_u16(member.pending.base_bits());
+            put_list(&mut bytes, member.pending);
         }
         // A token that has lost a member would read as a smaller quorum.
         bytes.put_u32(checksum(&bytes));
@@ -214,19 +253,39 @@ impl FromStr for Token {
                 .collect::<Option<_>>()?;
             let (mut rest, sum) = bytes.split_last_chunk()?;
             (u32::from_be_bytes(*sum) == checksum(rest)).then_some(())?;
+            let snapshot = rest.try_get_u64().ok()?;
+            let partition = PartitionId(rest.try_get_u16().ok()?);
+            let at_ms = rest.try_get_u64().ok()?;
+            let bits = rest.try_get_u32().ok()?;
+            let take_list = |rest: &mut &[u8]| {
+                let length = if bits & HAS_LISTS == 0 {
+                    0
+                } else {
+                    rest.try_get_u8().ok()?
+                };
+                Some(rest.split_off(..usize::from(length))?.to_vec())
+            };
             let mut token = Token {
-                snapshot: rest.try_get_u64().ok()?,
-                partition: PartitionId(rest.try_get_u16().ok()?),
-                at_ms: rest.try_get_u64().ok()?,
-                loading: Keyspaces(rest.try_get_u32().ok()?),
+                snapshot,
+                partition,
+                at_ms,
+                loading: Keyspaces {
+                    databases: DatabaseSet::from_parts(bits, &take_list(&mut rest)?),
+                    has_cluster_port: bits & LOADS_CLUSTER_PORT != 0,
+                },
                 flushes: (0..rest.try_get_u8().ok()?)
                     .map(|_| rest.try_get_u64().ok())
                     .collect::<Option<_>>()?,
                 members: Vec::new(),
             };
+            for index in take_list(&mut rest)?.into_iter().map(usize::from) {
+                token.flushes.resize(token.flushes.len().max(index + 1), 0);
+                token.flushes[index] = rest.try_get_u64().ok()?;
+            }
             while !rest.is_empty() {
                 let node = NodeId(rest.try_get_u64().ok()?);
-                let pending = rest.try_get_u16().ok()?;
+                let base_bits = rest.try_get_u16().ok()?.into();
+                let pending = DatabaseSet::from_parts(base_bits, &take_list(&mut rest)?);
                 token.members.push(Member { node, pending });
             }
             let counts = 1..=usize::from(REPLICAS_JOINT_MAX);
@@ -240,25 +299,50 @@ impl FromStr for Token {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_token_is_read_whole_or_not_at_all() {
+    fn token(databases: &[u8], flushes: Vec<u64>) -> Token {
+        let databases = DatabaseSet::from_iter(databases.iter().copied());
         let member = |node| Member {
             node: NodeId(node),
-            pending: 0b101,
+            pending: databases,
         };
-        let token = Token {
+        Token {
             snapshot: u64::MAX,
             partition: PartitionId(7),
-            at_ms: 1_800_000_000_000,
-            loading: Keyspaces(1 << 16),
-            flushes: vec![0, 9],
+            at_ms: 0x1234,
+            loading: Keyspaces {
+                databases,
+                has_cluster_port: true,
+            },
+            flushes,
             members: vec![member(1), member(2)],
-        };
-        let text = token.to_string();
-        assert_eq!(text.parse(), Ok(token));
-        for length in 0..text.len() {
-            assert!(text[..length].parse::<Token>().is_err(), "{length}");
+        }
+    }
+
+    #[test]
+    fn a_token_is_read_whole_or_not_at_all() {
+        let all = Vec::from_iter(DatabaseCount::MAX.all());
+        let mut last_flushed = vec![0; 255];
+        last_flushed.push(9);
+        for token in [
+            token(&[0, 2], vec![0, 9]),
+            token(&[16], vec![]),
+            token(&[], last_flushed),
+            token(&all, vec![9; 256]),
+        ] {
+            let text = token.to_string();
+            assert_eq!(text.parse(), Ok(token));
+            for length in 0..text.len().min(500) {
+                assert!(text[..length].parse::<Token>().is_err(), "{length}");
+            }
         }
         assert!("aéa".parse::<Token>().is_err());
+    }
+
+    #[test]
+    fn a_token_of_base_databases_has_the_form_of_release_0_6_0() {
+        let fields = "ffffffffffffffff 0007 0000000000001234 00010005 01 0000000000000009 \
+            0000000000000001 0005 0000000000000002 0005";
+        let text = token(&[0, 2], vec![9]).to_string();
+        assert_eq!(text[..text.len() - 8], fields.replace(' ', ""));
     }
 }

@@ -177,7 +177,8 @@ impl Part {
         let member = self.query.token.members[member];
         let request = PartRequest {
             partition: self.query.token.partition.0.into(),
-            pending: member.pending.into(),
+            pending: member.pending.base_bits().into(),
+            other_pending: member.pending.others(),
             keys,
             ..PartRequest::default()
         };

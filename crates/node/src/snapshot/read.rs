@@ -77,7 +77,8 @@ impl Reading {
             let mut request = SnapshotRequest {
                 id,
                 partitions: vec![self.token.partition.0.into()],
-                pending: member.pending.into(),
+                pending: member.pending.base_bits().into(),
+                other_pending: member.pending.others(),
                 pages: pages_of(cx.core, [&self.token]),
                 ..request(self.token.snapshot, SnapshotStep::Read)
             };

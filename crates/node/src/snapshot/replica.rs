@@ -9,7 +9,7 @@ use bytes::Bytes;
 use mds_protocol::sequence::{Batch, Header};
 use mds_storage::space::DiskLevel;
 use mds_storage::store::{Ledger, PartitionState, Pin};
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::database::{DatabaseCount, slot_of_database};
 use mds_types::slot::partition_of_slot;
 use mds_types::{PartitionId, TopologyVersion, planted};
 
@@ -416,5 +416,5 @@ fn acceptors_of(pin: &Pin, partition_count: u16) -> Vec<PinnedAcceptor> {
             last: Batch::new(header, Vec::new()).bytes().clone(),
         })
     };
-    (0..DATABASE_COUNT).filter_map(pinned).collect()
+    DatabaseCount::MAX.all().filter_map(pinned).collect()
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_protocol::sequence::Acceptor;
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::database::{DatabaseCount, DatabaseSet, slot_of_database};
 use mds_types::slot::partition_of_slot;
 use mds_types::{NodeId, PartitionId, RingUse, TopologyVersion, planted};
 use xxhash_rust::xxh3::xxh3_64;
@@ -338,7 +338,13 @@ impl Taking {
 
     fn finish(&self, core: &Core, held: &Held, at_ms: u64) -> Snapshot {
         let count = core.rings.partition_count();
-        let databases = (0..DATABASE_COUNT).map(|it| (it, slot_of_database(it)));
+        // A replica may know of more databases than this node does yet.
+        let pinned = held
+            .acceptors
+            .keys()
+            .filter_map(|(_, it)| u8::try_from(*it).ok());
+        let database_count = pinned.fold(core.view.databases, DatabaseCount::including);
+        let databases = database_count.all().map(|it| (it, slot_of_database(it)));
         let databases = databases.map(|(it, slot)| (it, partition_of_slot(slot, count)));
         let databases: Vec<(u8, PartitionId)> = databases.collect();
         // A load may have begun or ended during the hold, or another may have taken its place.
@@ -352,6 +358,7 @@ impl Taking {
         let mut snapshot = Snapshot {
             id: self.snapshot,
             at_ms,
+            databases: database_count,
             loading: held.loading.with(core.view.load.as_ref()),
             loading_prefixes,
             partitions: Vec::new(),
@@ -365,7 +372,10 @@ impl Taking {
                 snapshot.missing.push(partition);
                 continue;
             }
-            let member = |&node: &NodeId| Member { node, pending: 0 };
+            let member = |&node: &NodeId| Member {
+                node,
+                pending: DatabaseSet::default(),
+            };
             let mut members: Vec<Member> = choice.members.iter().map(member).collect();
             let mut flushes = Flushes::default();
             for &(database, _) in databases.iter().filter(|(_, it)| *it == partition) {
@@ -376,8 +386,9 @@ impl Taking {
                     snapshot.flush_records.insert(database, record);
                 }
                 for member in &mut members {
-                    let counts = of(&member.node).is_some_and(|it| plan::is_in_cut(it, &all));
-                    member.pending |= u16::from(counts) << database;
+                    if of(&member.node).is_some_and(|it| plan::is_in_cut(it, &all)) {
+                        member.pending.insert(database);
+                    }
                 }
             }
             let token = Token {

@@ -58,7 +58,7 @@ pub(super) fn change(
     old: Option<&Previous>,
     new: &Record,
 ) -> Option<CacheChange> {
-    if watch.databases == 0 || watch.databases & (1 << database_of(&new.key)?) == 0 {
+    if watch.databases.is_empty() || !watch.databases.contains(database_of(&new.key)?) {
         return None;
     }
     // A record that could not be read is not reported, so a tombstone may have deleted one.
@@ -73,7 +73,7 @@ pub(super) fn change(
 }
 
 pub(super) fn answer(reader: &StoreReader, query: &CacheQuery) -> Result<CachePage, StoreError> {
-    let partition = reader.partition_of(&prefix(query.database));
+    let partition = reader.partition_of(prefix(query.database));
     let totals = reader.totals(partition).ok();
     let totals = totals.and_then(|totals| totals.get(&Some(query.database)).copied());
     if query.is_volatile_only
@@ -103,9 +103,9 @@ fn page_of_deadlines(
     let prefix = prefix(query.database);
     let is_in_range = |key: &Bytes| {
         let is_before_end = query.until.as_ref().is_none_or(|until| key <= until);
-        key.starts_with(&prefix) && *key > query.after && is_before_end
+        key.starts_with(prefix) && *key > query.after && is_before_end
     };
-    let partition = reader.partition_of(&prefix);
+    let partition = reader.partition_of(prefix);
     let Some(keys) = reader.keys_with_deadlines(partition, is_in_range, PAGE_KEYS)? else {
         return Ok(None);
     };
@@ -131,9 +131,9 @@ fn scan_page(reader: &StoreReader, query: &CacheQuery) -> Result<CachePage, Stor
     let prefix = prefix(query.database);
     let is_beyond = |key: &Bytes| match &query.until {
         Some(until) => key > until,
-        None => key[..] > prefix[..] && !key.starts_with(&prefix),
+        None => key[..] > prefix[..] && !key.starts_with(prefix),
     };
-    let (partition, limits) = (reader.partition_of(&prefix), (READ_RECORDS, PAGE_BYTES_MAX));
+    let (partition, limits) = (reader.partition_of(prefix), (READ_RECORDS, PAGE_BYTES_MAX));
     let (mut page, mut after) = (CachePage::default(), query.after.clone());
     while page.keys.len() < PAGE_KEYS && page.records < PAGE_RECORDS && page.bytes < PAGE_BYTES {
         let (records, has_more) = reader.readable_page(partition, Some(&after), limits)?;
@@ -143,7 +143,7 @@ fn scan_page(reader: &StoreReader, query: &CacheQuery) -> Result<CachePage, Stor
             }
             page.records += 1;
             page.bytes += record.encoded_len() as u64;
-            let info = info_of(record).filter(|_| record.key.starts_with(&prefix));
+            let info = info_of(record).filter(|_| record.key.starts_with(prefix));
             // A record's key shares the memory of its value.
             page.keys
                 .extend(info.map(|info| (Bytes::copy_from_slice(&record.key), info)));

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use mds_commands::{FieldTimes, OrphanList, TreeName, bytes_in_pages, is_page, key_expiry};
 use mds_storage::store::Facts;
-use mds_types::database::{PREFIX_BYTES, database_of};
+use mds_types::database::client_name;
 use mds_types::{Body, Collection};
 
 /// The [`Describe`](mds_storage::store::Describe) of a node's store.
@@ -34,7 +34,7 @@ pub fn describe(key: &[u8], body: &Body, expires_at_ms: Option<u64>) -> Facts {
 /// A list of orphans is due at once. So is the tombstone of an owner page, because the deletion of
 /// its tree may have been interrupted.
 fn of_page(key: &[u8], body: &Body) -> Option<Facts> {
-    let name = &key[database_of(key).map_or(0, |_| PREFIX_BYTES)..];
+    let name = client_name(key);
     let name = is_page(name).then(|| Bytes::copy_from_slice(name))?;
     let (_, is_owner) = TreeName::of_page(&name)?;
     let is_deleted = *body == Body::Tombstone;

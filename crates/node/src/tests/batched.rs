@@ -104,7 +104,7 @@ fn the_text_of_a_script_crosses_a_link_once_and_again_after_a_reconnect() {
         "--{}\nreturn redis.call('incr', KEYS[1])",
         "x".repeat(9_999)
     );
-    let in_database = [&mds_types::database::prefix(0)[..], b"k"].concat();
+    let in_database = [mds_types::database::prefix(0), b"k"].concat();
     for (key, is_transaction) in [(&b"k"[..], false), (b"k", true), (&in_database, false)] {
         let mut trio = warm();
         let keys = vec![Bytes::copy_from_slice(key)];

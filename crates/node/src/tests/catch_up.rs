@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use mds_mutations::{Mutation, assert_noticed};
-use mds_types::database::slot_of_database;
+use mds_types::database::{DatabaseCount, slot_of_database};
 
 use super::sequencer::{ask, command, key, replicas, sequenced, transaction, wait};
 use super::sites::{EU, Sites, US, WORLD};
@@ -45,7 +45,12 @@ fn transfer(trio: &mut Trio, node: u64, numbers: std::ops::RangeInclusive<u64>) 
 }
 
 fn claims_consistency(trio: &mut Trio, node: u64) -> bool {
-    let databases = trio.node(node).io.store().reader().databases();
+    let databases = trio
+        .node(node)
+        .io
+        .store()
+        .reader()
+        .databases(DatabaseCount::BASE);
     databases.iter().all(|state| state.is_consistent)
 }
 

@@ -85,7 +85,7 @@ fn bytes_read(trio: &Trio) -> u64 {
 fn count(trio: &mut Trio, database: Option<u8>) -> u64 {
     let count_in = |partition| {
         let prefix = database.map_or(Bytes::new(), |number| {
-            Bytes::copy_from_slice(&prefix(number))
+            Bytes::copy_from_slice(prefix(number))
         });
         if database.is_some() && trio.node(1).core.partition_of(&prefix) != partition {
             return 0;
@@ -186,7 +186,7 @@ fn a_flush_reads_each_record_a_few_times() {
         assert!(times <= 7, "{times}");
         for node in 1..=3 {
             let reader = trio.node(node).io.store().reader();
-            let partition = reader.partition_of(&prefix(0));
+            let partition = reader.partition_of(prefix(0));
             let totals = reader.totals(partition).unwrap()[&Some(0)];
             assert_eq!((totals.keys, totals.flushed_records), (1, 0));
             assert_eq!(reader.check_summary(partition).unwrap(), None);
@@ -205,7 +205,7 @@ fn evict(trio: &mut Trio, keys: u64) {
     };
     let before = evicted(trio);
     let reader = trio.node(1).io.store().reader();
-    let totals = reader.totals(reader.partition_of(&prefix(0))).unwrap()[&Some(0)];
+    let totals = reader.totals(reader.partition_of(prefix(0))).unwrap()[&Some(0)];
     for node in trio.nodes.values_mut() {
         let mut view = (*node.core.view).clone();
         view.bounds

@@ -167,11 +167,11 @@ fn a_build_without_memory_is_reported_and_holds_up_no_other() {
     assert!(found.contains("600"), "{found}");
     let info = run(&mut trio, "FT.INFO stuck");
     assert!(info.contains("background indexing status"), "{info}");
-    assert_eq!(trio.node(first).core.stats().stalled_builds_mask, 1);
+    assert_eq!(trio.node(first).core.stats().stalled_builds.base_bits(), 1);
 
     trio.use_memory(&[first], 0, 0);
     trio.pass_ms(5_000);
     let found = run(&mut trio, "FT.SEARCH stuck * LIMIT 0 0");
     assert!(found.contains("301"), "{found}");
-    assert_eq!(trio.node(first).core.stats().stalled_builds_mask, 0);
+    assert_eq!(trio.node(first).core.stats().stalled_builds.base_bits(), 0);
 }

@@ -12,7 +12,7 @@ use mds_storage::space::Reserve;
 use mds_storage::store::salvage::{self, Order, Salvage};
 use mds_storage::store::{PartitionState, Prepare};
 use mds_storage::{Store, StoreOptions};
-use mds_types::database::{DATABASE_COUNT, key_in, slot_of_database};
+use mds_types::database::{DatabaseCount, key_in, slot_of_database};
 use mds_types::{Body, Hlc, Record, TopologyVersion, Version};
 
 use super::paxos::KEYS;
@@ -51,6 +51,7 @@ impl Trio {
             grant: 1,
             closed: node.io.ledger().closed,
             ring: TopologyVersion(1),
+            databases: DatabaseCount::BASE,
         };
         salvage::order(&*disk, order).unwrap();
         let salvage = Salvage {
@@ -61,7 +62,6 @@ impl Trio {
                 ..StoreOptions::default()
             },
             reserve: Reserve::default(),
-            sequences: (0..DATABASE_COUNT).map(slot_of_database).collect(),
             is_cancelled: &|| false,
         };
         salvage.finish().unwrap();
@@ -373,6 +373,11 @@ fn an_idle_database_is_consistent_again_after_a_refill() {
         trio.enter(epoch);
         trio.pass_ms(3_000);
     }
-    let databases = trio.node(second).io.store().reader().databases();
+    let databases = trio
+        .node(second)
+        .io
+        .store()
+        .reader()
+        .databases(DatabaseCount::BASE);
     assert!(databases[0].is_consistent, "{databases:?}");
 }

@@ -492,7 +492,7 @@ fn expired_values_and_keyspaces_that_are_loading_are_left_out() {
     let mut view = ClusterView::clone(&trio.node(1).core.view);
     view.load = Some(mds_cluster::state::Load {
         id: 1,
-        databases: 1 << 3,
+        databases: [3].into_iter().collect(),
         has_cluster_keys: false,
         note: String::new(),
     });

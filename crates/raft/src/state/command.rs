@@ -275,6 +275,8 @@ pub enum Command {
     BeginPlanned(RequestId, PlannedChange),
     /// Notes values that a member's configuration has set, and users that agree with it.
     Declare(Vec<super::Declaration>, Vec<super::InForce>),
+    /// Raises the number of databases.
+    AddDatabases(super::MoreDatabases),
 }
 
 impl fmt::Display for Command {
@@ -340,6 +342,7 @@ impl fmt::Display for Command {
             Command::MergeSettings(_) => write!(f, "store the cluster's settings"),
             Command::SetDefaultKeyspace { chosen, .. } => write!(f, "default to {chosen:?}"),
             Command::Declare(values, _) => write!(f, "note {} configured values", values.len()),
+            Command::AddDatabases(wanted) => write!(f, "have {} databases", wanted.count),
             Command::AdmitRedisReplica(link) => write!(f, "admit the replica {:?}", link.address),
             Command::NoteReplacement(epoch) => write!(f, "note a replacement in epoch {}", epoch.0),
             // What is kept of passwords is for no log.

@@ -53,6 +53,9 @@ pub(super) const STATE_FORMAT_11: u8 = 11;
 /// behind it. Only where there are any.
 pub(super) const STATE_FORMAT_12: u8 = 12;
 
+/// Format 12 with the number of databases behind it. Only where there are more than 16.
+pub(super) const STATE_FORMAT_13: u8 = 13;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -121,12 +124,17 @@ impl ClusterState {
             );
             postcard::to_extend(&fields, &mut bytes)?;
         }
+        if format >= STATE_FORMAT_13 {
+            postcard::to_extend(&self.databases, &mut bytes)?;
+        }
         Ok(bytes)
     }
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if self.default_keyspace.is_some()
+        if !self.databases.is_base() {
+            STATE_FORMAT_13
+        } else if self.default_keyspace.is_some()
             || self.redis_replicas != Default::default()
             || !self.size_caps.is_empty()
             || self.declarations != super::Declarations::default()
@@ -170,7 +178,7 @@ impl ClusterState {
         };
         let mut state = match format {
             STATE_FORMAT_1 => ClusterState::from(take::<StateFormat1>(&mut rest)?),
-            STATE_FORMAT_2..=STATE_FORMAT_12 => take(&mut rest)?,
+            STATE_FORMAT_2..=STATE_FORMAT_13 => take(&mut rest)?,
             _ => return Err(StateDecodeError::UnknownFormat(format)),
         };
         if format >= STATE_FORMAT_3 {
@@ -207,6 +215,9 @@ impl ClusterState {
                 state.size_caps,
                 state.declarations,
             ) = take(&mut rest)?;
+        }
+        if format >= STATE_FORMAT_13 {
+            state.databases = take(&mut rest)?;
         }
         if !rest.is_empty() {
             return damaged("trailing bytes");

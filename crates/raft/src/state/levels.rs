@@ -50,6 +50,9 @@ pub const ONE_SERVER: FeatureLevel = FeatureLevel(16);
 /// A database can have a size cap, which refuses writes.
 pub const SIZE_CAPS: FeatureLevel = FeatureLevel(16);
 
+/// A cluster can have more than 16 databases.
+pub const MORE_DATABASES: FeatureLevel = FeatureLevel(16);
+
 /// A ring change can move members to other zones, and depend on the ring's version. A joiner takes
 /// over the partitions of a member that goes in the same change.
 pub const PLANS: FeatureLevel = FeatureLevel(16);

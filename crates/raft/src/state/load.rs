@@ -7,7 +7,7 @@
 //!    end a load at the same time, one is refused. Nothing ends it by itself.
 //! 3. Its prefixes are chosen when it begins, and never change.
 
-use mds_types::database::HANDOVER_NOTE_PREFIX;
+use mds_types::database::{DatabaseSet, HANDOVER_NOTE_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Response, levels};
@@ -26,8 +26,8 @@ pub const LOAD_CHANGED: &str = "another program has begun, changed or ended an i
 pub struct Load {
     /// Only requests with this ID are served in these keyspaces.
     pub id: u64,
-    /// The databases of the single-Redis port, one bit for each.
-    pub databases: u16,
+    /// The databases of the single-Redis port.
+    pub databases: DatabaseSet,
     /// Whether it includes the keys of the Cluster port.
     pub has_cluster_keys: bool,
     /// What the loading program needs in order to resume. See also [`Load::is_handover`].
@@ -43,7 +43,7 @@ impl Load {
     /// Whether it includes a database. `None` stands for the keys of the Cluster port.
     pub fn includes(&self, database: Option<u8>) -> bool {
         database.map_or(self.has_cluster_keys, |number| {
-            self.databases.checked_shr(number.into()).unwrap_or(0) & 1 == 1
+            self.databases.contains(number)
         })
     }
 }
@@ -62,6 +62,9 @@ impl ClusterState {
         }
         if becomes.is_some_and(|load| load.note.len() > LOAD_NOTE_BYTES_MAX) {
             let why = format!("the note of a load can have {LOAD_NOTE_BYTES_MAX} bytes");
+            return Response::Refused(why);
+        }
+        if let Some(Err(why)) = becomes.map(|load| self.check_databases_of(load)) {
             return Response::Refused(why);
         }
         self.load = becomes.cloned();
@@ -93,7 +96,7 @@ mod tests {
     fn load(id: u64) -> Load {
         Load {
             id,
-            databases: 0b101,
+            databases: DatabaseSet::from_iter([0, 2]),
             has_cluster_keys: false,
             note: "{}".to_owned(),
         }

@@ -22,6 +22,7 @@ mod access;
 mod backup;
 mod change;
 mod command;
+mod databases;
 mod declarations;
 mod encoding;
 mod follower;
@@ -43,6 +44,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mds_disk::datadir::KEEP;
+use mds_types::database::DatabaseCount;
 use mds_types::limits::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX};
 use mds_types::{
     ClusterConfig, ClusterId, Epoch, EpochFloors, FeatureLevel, Hlc, IncarnationId, MemberInfo,
@@ -55,6 +57,7 @@ pub use access::{
 };
 pub use backup::LastBackup;
 pub use command::{Command, NewMember, PlannedChange, Response, RingChange};
+pub use databases::MoreDatabases;
 pub use declarations::{Declaration, Declarations};
 pub use encoding::{StateDecodeError, encoded};
 pub use follower::Follower;
@@ -150,6 +153,9 @@ pub struct ClusterState {
     /// others, if there are any.
     #[serde(skip)]
     pub size_caps: BTreeMap<u8, u64>,
+    /// How many databases there are. Encoded behind the others, if there are more than 16.
+    #[serde(skip)]
+    pub databases: DatabaseCount,
     /// What the members' configurations have set. Encoded behind the others, if there is anything.
     #[serde(skip)]
     pub declarations: Declarations,
@@ -227,6 +233,7 @@ impl ClusterState {
                 self.set_default_keyspace(*chosen, *replaces)
             }
             Command::Declare(values, in_force) => self.declare(values, in_force),
+            Command::AddDatabases(wanted) => self.add_databases(*wanted),
             Command::AdmitRedisReplica(link) => self.redis_replicas.admit(link),
             Command::NoteReplacement(epoch) => self.redis_replicas.note_replacement(*epoch),
             Command::SetUser { name, was, becomes } => {

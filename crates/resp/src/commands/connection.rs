@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use mds_commands::{Args, Reply, integer};
 use mds_node::wire::News;
-use mds_types::database::DATABASE_COUNT;
 use mds_types::{ClusterConfig, Quorum};
 
 use super::channels::{forget_listener, is_bare_listener};
@@ -68,7 +67,9 @@ pub(super) fn selected(call: &Call<'_>) -> Result<Space, std::borrow::Cow<'stati
         (Ok(0), true) => Ok(Space::Cluster),
         // JuiceFS recognises a cluster by these words.
         (_, true) => Err("ERR SELECT is not allowed in cluster mode".into()),
-        (Ok(database), false) if database < DATABASE_COUNT => Ok(Space::Database(database)),
+        (Ok(database), false) if call.view.databases.contains(database) => {
+            Ok(Space::Database(database))
+        }
         _ => Err("ERR DB index is out of range".into()),
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use mds_commands::{Args, Handler, Spec, check_flush};
 use mds_types::PartitionId;
-use mds_types::database::DATABASE_COUNT;
 
 use super::cluster::listed_elsewhere;
 use super::strings::words_of;
@@ -78,7 +77,7 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
     check_flush(&words_of(call))?;
     if let Some(database) = call.conn.space.database().map(u32::from) {
         let (first, end) = match spec.handler {
-            Handler::FlushAll => (0, DATABASE_COUNT.into()),
+            Handler::FlushAll => (0, call.view.databases.get().into()),
             _ => (database, database + 1),
         };
         let deferred = call.conn.transaction.deferred.as_ref();

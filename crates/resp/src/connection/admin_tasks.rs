@@ -11,6 +11,7 @@ use mds_cluster::state::Access;
 use mds_commands::Reply;
 use mds_node::api::{Now, Submit};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
+use mds_types::database::DatabaseCount;
 
 use super::Conn;
 use crate::commands::{greeting, wrong_password};
@@ -135,7 +136,7 @@ impl RespFront {
         if self.knows_users || !is_admitted() {
             return;
         }
-        self.take_users(&core.view().access);
+        self.take_users(&core.view().access, core.view().databases);
         self.knows_users = true;
         for key in self.by_id.values() {
             if let Some(conn) = self.conns.get_mut(*key) {
@@ -146,11 +147,11 @@ impl RespFront {
 
     /// Users have changed: connections have the rights that theirs has now, and those of users that
     /// are gone, or that may not hear any more what they listen to, are closed.
-    pub(crate) fn take_users(&mut self, access: &Arc<Access>) {
-        if Arc::ptr_eq(&self.shared.access, access) {
+    pub(crate) fn take_users(&mut self, access: &Arc<Access>, databases: DatabaseCount) {
+        if Arc::ptr_eq(&self.shared.access, access) && self.shared.users.databases() == databases {
             return;
         }
-        let users = Arc::new(Users::new(&access.users));
+        let users = Arc::new(Users::new(&access.users).with_databases(databases));
         self.shared.access = access.clone();
         self.shared.users = users.clone();
         let keys: Vec<Key> = self.by_id.values().copied().collect();

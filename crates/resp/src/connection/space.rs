@@ -9,7 +9,7 @@ use mds_node::api::{Op, Outcome, StatusPoll};
 use mds_node::listing::CursorName;
 use mds_types::Record;
 use mds_types::database::{
-    LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, move_keys_into, prefix,
+    LIBRARIES, behind_keys, client_key, database_of, key_in, move_keys_into, prefix,
 };
 use mds_types::slot::partition_of;
 
@@ -40,8 +40,20 @@ impl Space {
             Space::Cluster => return op,
             Space::Database(number) => number,
             Space::EachDatabase => match op {
-                // There are 16 of them.
+                // Its number stands in the place of the partition.
                 Op::Count { partition, .. } => partition.0 as u8,
+                Op::Scan {
+                    partition,
+                    after,
+                    limit,
+                } => {
+                    let partition = partition_of(prefix(partition.0 as u8), partition_count);
+                    return Op::Scan {
+                        partition,
+                        after,
+                        limit,
+                    };
+                }
                 op => return op,
             },
         };
@@ -77,7 +89,7 @@ impl Space {
                 waited_us,
             },
             Op::Keys(mut listing) => {
-                listing.partition = partition_of(&prefix(number), partition_count);
+                listing.partition = partition_of(prefix(number), partition_count);
                 listing.database = Some(number);
                 listing.prefix = inner(&listing.prefix);
                 listing.after = listing.after.as_ref().map(inner);
@@ -85,14 +97,14 @@ impl Space {
             }
             Op::StatusPoll(StatusPoll::Cursor(name)) => {
                 Op::StatusPoll(StatusPoll::Cursor(CursorName {
-                    partition: partition_of(&prefix(number), partition_count),
+                    partition: partition_of(prefix(number), partition_count),
                     database: Some(number),
                     ..name
                 }))
             }
             Op::Count { .. } => Op::Count {
-                partition: partition_of(&prefix(number), partition_count),
-                prefix: Bytes::copy_from_slice(&prefix(number)),
+                partition: partition_of(prefix(number), partition_count),
+                prefix: Bytes::from_static(prefix(number)),
             },
             Op::Scan { .. }
             | Op::Flush { .. }
@@ -121,7 +133,7 @@ impl Space {
         for Record { key, .. } in &mut records {
             *key = client_key(key);
         }
-        let next = next.filter(|next| next[..] < prefix_end(number)[..]);
+        let next = next.filter(|next| *next < behind_keys(number));
         let next = next.map(|next| match self.holds(&next) {
             true => client_key(&next),
             false => Bytes::new(),
@@ -136,11 +148,4 @@ impl Space {
             Space::EachDatabase => database_of(key).is_some(),
         }
     }
-}
-
-/// Behind all keys of a database.
-fn prefix_end(database: u8) -> [u8; PREFIX_BYTES] {
-    let mut key = prefix(database);
-    key[PREFIX_BYTES - 1] += 1;
-    key
 }

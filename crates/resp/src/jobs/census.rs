@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use mds_commands::Reply;
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::DatabaseCount;
 
 use super::walk::{Walk, WalkKind};
 use crate::commands::with_keyspace;
@@ -34,13 +34,19 @@ pub(crate) struct Census {
 
 impl Census {
     /// `text`: what comes before the number of keys; `last`: what that was before.
-    pub(crate) fn new(of_client: Space, partitions: u16, text: String, last: Keyspace) -> Census {
+    pub(crate) fn new(
+        of_client: Space,
+        partitions: u16,
+        databases: DatabaseCount,
+        text: String,
+        last: Keyspace,
+    ) -> Census {
         let (space, kind, end) = match of_client {
             Space::Cluster => (of_client, WalkKind::Size, partitions.into()),
             _ => (
                 Space::EachDatabase,
                 WalkKind::DatabaseSizes,
-                DATABASE_COUNT.into(),
+                databases.get().into(),
             ),
         };
         Census {

@@ -157,6 +157,7 @@ impl Job {
             Job::Libraries(_) => Space::Cluster,
             Job::ScriptQueries(queries) => queries.space(of_client),
             Job::Census(census) => census.space,
+            Job::Walk(walk) if walk.is_flushall() => Space::EachDatabase,
             _ => of_client,
         }
     }

@@ -40,6 +40,12 @@ pub(crate) struct RunningJob {
     pub(crate) following: VecDeque<(u64, Box<Job>)>,
 }
 
+/// A majority of the replicas in each ring.
+fn majority_in(rings: &mds_types::Rings) -> mds_types::Quorum {
+    let next = rings.next.as_ref().map_or(0, |ring| ring.config.replicas);
+    mds_types::Quorum::Count(rings.current.config.replicas.max(next) / 2 + 1)
+}
+
 impl RunningJob {
     /// The job of the command in this slot. `space`: the keys that its client sees.
     pub(crate) fn new(conn: Key, slot: u64, space: Space, mut job: Job, core: &dyn Submit) -> Self {
@@ -189,6 +195,12 @@ impl RespFront {
                         if running.job.needs_one_replica(part) {
                             (options.read_quorum, options.seen) =
                                 (Some(mds_types::Quorum::Count(1)), None);
+                        }
+                        // Whatever R is, `FLUSHALL` must not miss a record.
+                        if matches!(&running.job, Job::Walk(walk) if walk.is_flushall())
+                            && matches!(op, Op::Scan { .. })
+                        {
+                            options.read_quorum = Some(majority_in(&core.view().rings));
                         }
                         let op = (op, running.job.space(running.space));
                         let request = (self.pending.insert(pending), request_of(op, options, core));

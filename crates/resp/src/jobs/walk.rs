@@ -2,12 +2,16 @@
 //!
 //! A walk sees each partition at another moment. It is no snapshot. The sequencer of a database
 //! counts or flushes it in one step, and only `KEYS` reads its partition.
+//!
+//! `FLUSHALL` first asks a majority for the first record of each database from 16 on, and leaves
+//! out those that have none. So an unused database gets no sequencer and causes no write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
 use mds_node::listing::{Goal, KeyListing};
+use mds_types::database::{BASE_DATABASES, before_keys, behind_keys};
 use mds_types::slot::slot_of;
 use mds_types::{Census, PartitionId, Record};
 
@@ -42,6 +46,15 @@ pub(super) fn keys_op(
     }))
 }
 
+/// Whether a page from the start of a database proves that it has neither keys nor indexes.
+fn shows_no_record(database: u8, result: &Result<Outcome, RequestError>) -> bool {
+    let Ok(Outcome::Page { records, next }) = result else {
+        return false;
+    };
+    let is_behind = |key: &Bytes| *key >= behind_keys(database);
+    records.iter().all(|record| is_behind(&record.key)) && next.as_ref().is_none_or(is_behind)
+}
+
 /// What is done on the way.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum WalkKind {
@@ -73,6 +86,8 @@ struct Lane {
     /// Where the next page begins.
     next: Option<Bytes>,
     deletions: u32,
+    /// A `FLUSHALL` asks whether this database has any record.
+    is_probing: bool,
 }
 
 /// A walk over partitions.
@@ -110,6 +125,10 @@ impl Walk {
         }
     }
 
+    pub(super) fn is_flushall(&self) -> bool {
+        matches!(self.kind, WalkKind::SequencedFlush { flushall: Some(_) })
+    }
+
     pub(super) fn start(&mut self, wanted: &mut Vec<(u32, Op)>) {
         if self.kind == WalkKind::FlushClusterPort {
             let key = flush_marker_key();
@@ -134,6 +153,7 @@ impl Walk {
         self.next_partition += 1;
         self.lanes[lane as usize] = Lane {
             partition,
+            is_probing: self.is_flushall() && partition.0 >= BASE_DATABASES.into(),
             ..Lane::default()
         };
         wanted.push((lane, self.question(lane)));
@@ -148,6 +168,11 @@ impl Walk {
                 prefix: Bytes::new(),
             },
             WalkKind::SequencedSize => Op::Size { database },
+            WalkKind::SequencedFlush { .. } if lane.is_probing => Op::Scan {
+                partition: lane.partition,
+                after: Some(before_keys(database)),
+                limit: 1,
+            },
             &WalkKind::SequencedFlush { flushall } => Op::Flush { database, flushall },
             WalkKind::Keys(pattern) => {
                 keys_op(lane.partition, Some(pattern), lane.next.take(), WHOLE_PAGE)
@@ -180,6 +205,13 @@ impl Walk {
                 result => self.error = Some(failed(result)),
             }
             return;
+        }
+        let lane = &mut self.lanes[part as usize];
+        if std::mem::take(&mut lane.is_probing) {
+            if shows_no_record(lane.partition.0 as u8, &result) {
+                return self.next_partition(part, wanted);
+            }
+            return wanted.push((part, self.question(part)));
         }
         match result {
             Ok(Outcome::Count(census)) => {

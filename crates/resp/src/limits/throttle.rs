@@ -29,14 +29,15 @@ use std::collections::VecDeque;
 use mds_node::api::{FRONT_RESP, Load, Now, Op, Request, Submit, Tag};
 use mds_node::memory::LARGE_BYTES;
 use mds_node::{WINDOW_BYTES_MIN, Window};
-use mds_types::database::{DATABASE_COUNT, database_of};
+use mds_types::database::{BASE_DATABASES, database_of};
 
 use super::passing_queue::{Lane, PassingQueue};
 use crate::connection::Conn;
 use crate::slab::Key;
 
-/// One for each database, and the last one for all other keys.
-const QUEUES: usize = DATABASE_COUNT as usize + 1;
+/// One for each base database, and the last one for the Cluster port. Each further database shares
+/// the queue of a base database, so that the part of a queue does not shrink with their number.
+const QUEUES: usize = BASE_DATABASES as usize + 1;
 
 /// What a key or an argument counts for besides its content. No part of a node counts more.
 const WORD_BYTES: usize = 64;
@@ -100,7 +101,7 @@ pub(crate) struct Throttle {
 }
 
 fn queue_of(database: Option<u8>) -> usize {
-    database.map_or(QUEUES - 1, usize::from)
+    database.map_or(QUEUES - 1, |number| usize::from(number % BASE_DATABASES))
 }
 
 /// What an operation counts for.

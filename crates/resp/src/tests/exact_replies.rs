@@ -100,7 +100,7 @@ fn a_connection_from_before_the_node_knew_the_password_is_closed() {
     assert!(!informed.front.must_close_now(CONN));
     let mut joining = RespFront::new(1);
     joining.open(CONN, "192.0.2.1:5555".to_owned());
-    joining.on_users(&informed.core.view.access);
+    joining.on_users(&informed.core.view.access, informed.core.view.databases);
     assert!(joining.must_close_now(CONN));
 }
 

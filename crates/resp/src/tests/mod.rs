@@ -126,7 +126,8 @@ impl Client {
             }
             for (number, errand) in errands {
                 let done = self.core.run_errand(errand);
-                self.front.on_users(&self.core.view.access);
+                self.front
+                    .on_users(&self.core.view.access, self.core.view.databases);
                 self.front.on_errand(self.now, number, done, &mut self.core);
             }
         }

@@ -156,7 +156,7 @@ fn a_user_that_is_deleted_during_its_login_is_not_logged_in() {
     assert!(matches!(done, Ok(ErrandDone::LoggedIn(_))));
     let names = vec!["u".into()];
     core.run_errand(Errand::DeleteUsers { names }).unwrap();
-    front.on_users(&core.view.access);
+    front.on_users(&core.view.access, core.view.databases);
     front.on_errand(client.now, number, done, core);
     assert!(client.received().starts_with("-WRONGPASS"));
 }

@@ -426,7 +426,7 @@ Examples:
 docs/internals/testing.md lists the parameters, actions and events. docs/learn/research.md has \
 the workload's parameters, the metrics and six experiments.")]
     Simulate(simulate::SimulateArgs),
-    /// Show the key counts and sizes of the 16 databases, or set a size limit
+    /// Show the key counts and sizes of the databases, or set a size limit
     #[command(after_help = "\
 Above its size limit, a database with --policy allkeys-lru evicts the least recently used keys of \
 any type. With volatile-lru it evicts only keys with a TTL. With noeviction it refuses writes \

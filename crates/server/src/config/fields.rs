@@ -188,7 +188,7 @@ config_fields! {
         "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
          protected_mode and tls_clients.";
     single_listen: Option<SocketAddr> = None, "ip:port",
-        "The listen address of the single-Redis port, which offers databases 0 to 15, multi-key \
+        "The listen address of the single-Redis port, which offers numbered databases, multi-key \
          commands on any keys, and Sentinel commands. Empty: disabled.",
         "The node does not start if the port is in use. 0.0.0.0 exposes it to the network: see \
          protected_mode and tls_clients.";
@@ -331,6 +331,10 @@ config_fields! {
          whole pipeline before reading needs room for all its replies.",
         "Too low: long pipelines fail with an error. Too high: clients that do not read can \
          exhaust the memory.";
+    databases: u32 = 16, in 1..=256, "databases",
+        "The number of databases of the single-Redis port. The cluster has the highest number that \
+         any of its nodes has been given, and at least 16.",
+        "The number cannot be lowered again, and a Redis replica needs as many.";
     notify_keyspace_events: Events = Events::NONE, "letters",
         "Which keyspace notifications are published, in the Redis flag syntax: `Ex` publishes \
          expirations. The cluster stores the value: editing it on one node, or `CONFIG SET`, \

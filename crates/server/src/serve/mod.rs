@@ -42,6 +42,7 @@ use mds_resp::RdbFile;
 use mds_runtime::{NodeError, NodeHandle, Runtime, SaveCall};
 use mds_storage::open_files::{self, ClientShares};
 use mds_tls::Tls;
+use mds_types::database::DatabaseCount;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
 
@@ -249,6 +250,10 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         data_dir.clone(),
         handle.clone(),
     ));
+    if startup.is_none() {
+        let databases = DatabaseCount::nearest(config.databases.into());
+        runtime.spawn(crate::start::add_databases(databases, handle.clone()));
+    }
     let app = App::new(
         database,
         http::Settings {

@@ -21,7 +21,7 @@ use mds_cluster::membership::Objection;
 use mds_http::LocalRoutes;
 use mds_runtime::NodeHandle;
 use mds_transfer::{Error, Note, Skip};
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::DatabaseCount;
 use tokio::time::sleep;
 
 use super::new_cluster::NewCluster;
@@ -392,7 +392,7 @@ async fn has_records(handle: &NodeHandle) -> bool {
 
 async fn cluster_has_keys(routes: &LocalRoutes) -> Result<bool, String> {
     let routes = routes.clone();
-    let keyspaces = (0..DATABASE_COUNT).map(Some).chain([None]);
+    let keyspaces = DatabaseCount::MAX.all().map(Some).chain([None]);
     let found = on_thread(move || has_keys(routes, keyspaces)).await?;
     found.map_err(|error| format!("cannot count the keys of the cluster: {error}"))
 }

@@ -33,7 +33,7 @@ const IGNORED: [(&str, &str); 10] = [
     ),
     (
         "limits and diagnostics (fixed, or changed with CONFIG SET)",
-        "databases client-* proto-max-bulk-len lua-* tracking-* slowlog-* \
+        "client-* proto-max-bulk-len lua-* tracking-* slowlog-* \
          commandlog-* latency-* acllog-max-len enable-* \
          extended-redis-compatibility",
     ),

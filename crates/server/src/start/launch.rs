@@ -10,6 +10,7 @@ use mds_cluster::state::levels;
 use mds_cluster::{ClusterView, MemberState};
 use mds_http::LocalRoutes;
 use mds_runtime::NodeHandle;
+use mds_types::database::DatabaseCount;
 use mds_types::{FeatureLevel, RingStage};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -29,6 +30,9 @@ const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long clients are kept waiting for a step of the setup that other members can delay.
 const SETUP_PATIENCE: Duration = Duration::from_secs(5);
+
+const DATABASES_LATER: &str = "the setting databases takes effect once the cluster has feature \
+    level 16, and no import, handover, ring change or repair is in progress";
 
 /// All that was decided before the node started.
 pub(super) struct Launch {
@@ -112,6 +116,12 @@ impl Launch {
                 let _ = timeout(SETUP_PATIENCE, chosen).await;
             }
         }
+        // The files of Redis may need them, and the limits of the options apply to them too.
+        let databases = DatabaseCount::nearest(self.config.databases.into());
+        let add_databases = |handle| self.setup.clone().add_databases(databases, handle);
+        if handle.view().level >= levels::MORE_DATABASES {
+            let _ = timeout(SETUP_PATIENCE, add_databases(handle.clone())).await;
+        }
         let mut loaded = Loaded::Nothing;
         if let Some(first_load) = &self.first_load {
             loaded = first_load.run(&handle, routes, gate).await?;
@@ -134,6 +144,10 @@ impl Launch {
             }
             Outcome::Refused(why) => return Err(why),
         };
+        if handle.view().databases < databases {
+            warnings.push(DATABASES_LATER);
+            tokio::spawn(add_databases(handle.clone()));
+        }
         if is_new_ring_of_several {
             warnings.push(banner::NEW_CLUSTER);
         }

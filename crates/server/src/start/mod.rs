@@ -53,6 +53,7 @@ use mds_types::ClusterConfig;
 pub(crate) use self::args::{
     StartArgs, TOKEN_VARIABLE, TokenArgs, server_password_variables, wrap_directives,
 };
+pub(crate) use self::setup::add_databases;
 pub(crate) use self::translation::is_directive;
 
 use self::addresses::{Listeners, Network};

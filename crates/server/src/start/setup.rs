@@ -9,6 +9,7 @@
 //!    what a command has changed. No option is ignored in any other way.
 //! 3. A start with a conflict changes and records nothing, unless the user has said what is to win.
 
+mod databases;
 mod limits;
 mod old_users;
 mod users;
@@ -24,6 +25,7 @@ use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
 use mds_types::NodeId;
 
+pub(crate) use self::databases::add_databases;
 use self::limits::{Limits, Plan};
 use crate::option_history::{Change, History, OwnOptions, Value};
 use crate::serve::cluster_settings;

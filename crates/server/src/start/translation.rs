@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mds_access::{CommandId, DEFAULT, Secret, User};
+use mds_types::database::DATABASES_MAX;
 
 use super::addresses::{Bind, Listeners};
 use super::ignored;
@@ -25,7 +26,7 @@ use crate::config::{ConfigValue, Effective, Origin, TlsMode, units};
 use crate::redis_files::RedisFiles;
 
 /// The directives that have a meaning here.
-const USED: [&str; 45] = [
+const USED: [&str; 46] = [
     "acl-pubsub-default",
     "aclfile",
     "appenddirname",
@@ -36,6 +37,7 @@ const USED: [&str; 45] = [
     "bind",
     "busy-reply-threshold",
     "cluster-enabled",
+    "databases",
     "dbfilename",
     "dir",
     "include",
@@ -285,6 +287,7 @@ impl<'a> Translator<'a> {
     fn settings(&mut self) -> Result<(), String> {
         for (name, setting) in [
             ("availability-zone", "zone"),
+            ("databases", "databases"),
             ("loglevel", "log_level"),
             ("maxclients", "resp_connections_max"),
             ("notify-keyspace-events", "notify_keyspace_events"),
@@ -299,6 +302,14 @@ impl<'a> Translator<'a> {
             let text = match name {
                 "availability-zone" if value.is_empty() => continue,
                 "unixsocketperm" if value == "0" => continue,
+                "databases"
+                    if value
+                        .parse()
+                        .is_ok_and(|count: u64| count > DATABASES_MAX as u64) =>
+                {
+                    self.skip("databases", "a cluster has at most 256 databases");
+                    Ok(DATABASES_MAX.to_string())
+                }
                 "loglevel" => log_level(value).map(str::to_owned),
                 "timeout" => units::whole_seconds(value).map(|seconds| format!("{seconds}s")),
                 _ => Ok(value.to_owned()),

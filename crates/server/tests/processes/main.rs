@@ -16,6 +16,7 @@ mod cluster;
 mod commands;
 mod conditional;
 mod course;
+mod databases;
 mod deletes;
 mod diagnostics;
 mod epochs;

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mds_protocol::sequence::{Acceptor, Batch, BatchId, Header};
-use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
+use mds_types::database::{DatabaseCount, database_of, slot_of_database};
 use mds_types::slot::{partition_of_slot, slot_of};
 use mds_types::{Epoch, Hlc, Record, Version, planted};
 
@@ -263,7 +263,7 @@ impl StoreReader {
     }
 
     /// What this replica holds of each database that it has anything of. It reads only memory.
-    pub fn databases(&self) -> Vec<DatabaseState> {
+    pub fn databases(&self, databases: DatabaseCount) -> Vec<DatabaseState> {
         let is_intact = self.damaged_partitions().is_none();
         let ledger = self.ledger();
         let tables = self.shared.tables.read();
@@ -287,6 +287,6 @@ impl StoreReader {
                 top: acceptor.last().header().top,
             })
         };
-        (0..DATABASE_COUNT).filter_map(state_of).collect()
+        databases.all().filter_map(state_of).collect()
     }
 }

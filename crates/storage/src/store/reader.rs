@@ -241,6 +241,11 @@ impl StoreReader {
         mds_types::slot::partition_of(key, self.shared.options.partition_count)
     }
 
+    /// The number of partitions.
+    pub fn partition_count(&self) -> u16 {
+        self.shared.options.partition_count
+    }
+
     /// What this replica has promised about epochs: a snapshot, cheap.
     pub fn ledger(&self) -> Arc<Ledger> {
         self.shared.ledger.get()

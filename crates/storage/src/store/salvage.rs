@@ -33,6 +33,8 @@ use mds_disk::cell::DurableCell;
 use mds_disk::datadir::{DAMAGE_RECORD, EPOCHS, LOG_DIR, RUNS_DIR};
 use mds_disk::synced_length::SyncedLength;
 use mds_disk::{Disk, remove_durably};
+use mds_types::database::DatabaseCount;
+use mds_types::database::slot_of_database;
 use mds_types::format::NEWER;
 use mds_types::{Epoch, PartitionId, TopologyVersion, planted};
 
@@ -74,6 +76,8 @@ pub struct Order {
     pub closed: Epoch,
     /// The store has acknowledged no later ring.
     pub ring: TopologyVersion,
+    /// The store has had no further databases.
+    pub databases: DatabaseCount,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -119,8 +123,6 @@ pub struct Salvage<'a> {
     pub options: StoreOptions,
     /// The copy must fit on the disk without using this.
     pub reserve: Reserve,
-    /// The slots of all databases.
-    pub sequences: Vec<u16>,
     /// Whether the node is stopping. The next start then resumes the copy.
     pub is_cancelled: &'a dyn Fn() -> bool,
 }
@@ -344,7 +346,7 @@ impl Salvage<'_> {
         let mut store = self.open()?;
         store.close_epochs(order.closed)?;
         store.acknowledge_topology(order.ring)?;
-        store.forget_acceptors(&self.sequences)?;
+        store.forget_acceptors(&Vec::from_iter(order.databases.all().map(slot_of_database)))?;
         let all: Vec<PartitionId> = (0..options.partition_count).map(PartitionId).collect();
         store.begin_wipe(&all)?;
         Ok(store.shared.engine.close()?)
@@ -373,6 +375,9 @@ fn write(disk: &dyn Disk, order: Order, stage: Stage) -> Result<(), StoreError> 
     for number in [order.grant, order.closed.0, order.ring.0] {
         bytes.put_u64_le(number);
     }
+    if !order.databases.is_base() {
+        bytes.put_u8(order.databases.last());
+    }
     let written = DurableCell::new(CELL).write(disk, &bytes);
     written.map_err(|error| failed("record the salvage")(io::Error::other(error)))
 }
@@ -394,6 +399,7 @@ fn read(disk: &dyn Disk) -> Result<(Order, Stage), StoreError> {
             grant: bytes.try_get_u64_le().ok()?,
             closed: Epoch(bytes.try_get_u64_le().ok()?),
             ring: TopologyVersion(bytes.try_get_u64_le().ok()?),
+            databases: DatabaseCount::BASE.including(bytes.try_get_u8().unwrap_or(0)),
         };
         Some((order, stage))
     };

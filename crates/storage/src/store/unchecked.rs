@@ -21,7 +21,7 @@ use mds_disk::cell::{CellError, DurableCell};
 use mds_disk::datadir::UNCHECKED_COPIES;
 use mds_disk::{Disk, remove_durably};
 use mds_types::Hlc;
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::database::{DatabaseCount, slot_of_database};
 
 use super::StoreError;
 
@@ -48,7 +48,7 @@ impl UncheckedCell {
                 file = UNCHECKED_COPIES,
                 "a file is damaged: each database counts as inconsistent until it is written to"
             );
-            let slots = (0..DATABASE_COUNT).map(slot_of_database);
+            let slots = DatabaseCount::MAX.all().map(slot_of_database);
             slots.map(|slot| (slot, greatest)).collect()
         });
         Ok(UncheckedCell { tops })

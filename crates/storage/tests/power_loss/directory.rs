@@ -61,7 +61,6 @@ impl Directory {
             engines: self,
             options: self.options.clone(),
             reserve: Reserve::default(),
-            sequences: Vec::new(),
             is_cancelled: &|| false,
         };
         if !self.is_salvage_pending()? {

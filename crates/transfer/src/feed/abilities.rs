@@ -7,6 +7,7 @@
 //! Redis 7 goes into the [`Supplement`] of its copy.
 
 use bytes::Bytes;
+use mds_types::database::DatabaseCount;
 
 use super::supplement::Supplement;
 use crate::error::{refuse, shown};
@@ -24,7 +25,7 @@ pub struct Lacks {
     pub redis_8_8: bool,
     /// The JSON module.
     pub json: bool,
-    /// Some of the 16 databases.
+    /// Some of the cluster's databases.
     pub databases: bool,
 }
 
@@ -45,6 +46,8 @@ pub struct Abilities {
     /// Its port has not confirmed the handshake, and it has data, which a copy that it cannot load
     /// would destroy. A transaction destroys nothing.
     forbids_trial: bool,
+    /// The databases that it has to have.
+    pub databases: DatabaseCount,
     /// Its Lua has the name `server`.
     is_valkey: bool,
 }
@@ -74,6 +77,7 @@ impl Abilities {
             has_modules: is_redis_8 && valkey_version.is_none(),
             has_multi_key_delete: true,
             forbids_trial: false,
+            databases: DatabaseCount::BASE,
             is_valkey: valkey_version.is_some(),
         }
     }
@@ -87,7 +91,7 @@ impl Abilities {
             return refuse("the replica is older than Redis 6.2");
         }
         if lacks.databases {
-            return refuse("the replica needs `databases 16`");
+            return refuse(format!("the replica needs `databases {}`", self.databases));
         }
         if lacks.redis_7 {
             self.redis_7 = Ability::Absent;

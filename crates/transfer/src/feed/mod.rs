@@ -39,7 +39,7 @@ use std::io::Write;
 use bytes::Bytes;
 use mds_commands::PageCache;
 use mds_types::Record;
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, client_key, prefix};
+use mds_types::database::{DatabaseCount, LIBRARIES, client_key, prefix};
 use mds_types::slot::partition_of;
 
 use self::abilities::Checked;
@@ -99,7 +99,7 @@ impl Feed {
         let mut feed = Feed {
             partition_count,
             abilities,
-            cut: take(snapshots, partition_count)?,
+            cut: take(snapshots, partition_count, abilities.databases)?,
             marks: Marks::new(),
             libraries: None,
             indexes: Vec::new(),
@@ -147,7 +147,7 @@ impl Feed {
     /// After [`Error::Unavailable`], a later step may succeed. After any other, the replica needs a
     /// new copy.
     pub fn step(&mut self, snapshots: &dyn Snapshots, out: &mut dyn Write) -> Result<Written> {
-        let cut = take(snapshots, self.partition_count)?;
+        let cut = take(snapshots, self.partition_count, self.abilities.databases)?;
         match self.advance(snapshots, &cut, out) {
             Ok(written) => {
                 let older = std::mem::replace(&mut self.cut, cut);
@@ -204,9 +204,9 @@ impl Feed {
 }
 
 /// Takes a snapshot of the partitions that hold the databases and the function libraries.
-fn take(snapshots: &dyn Snapshots, partition_count: u16) -> Result<Cut> {
+fn take(snapshots: &dyn Snapshots, partition_count: u16, count: DatabaseCount) -> Result<Cut> {
     let partition = |key: &[u8]| partition_of(key, partition_count).0;
-    let databases = (0..DATABASE_COUNT).map(|database| partition(&prefix(database)));
+    let databases = count.all().map(|database| partition(prefix(database)));
     let partitions = BTreeSet::from_iter(databases.chain([partition(LIBRARIES)]));
     let cut = snapshots.take(&Wanted {
         partitions: Some(Vec::from_iter(partitions)),
@@ -215,6 +215,10 @@ fn take(snapshots: &dyn Snapshots, partition_count: u16) -> Result<Cut> {
     })?;
     let checked = match check_open(&cut.closed(), |keyspace| keyspace.is_some()) {
         Err(closed) => refuse(closed.to_string()),
+        Ok(()) if cut.databases > count => refuse(format!(
+            "the cluster has {} databases now, so the replica needs a new copy",
+            cut.databases
+        )),
         Ok(()) if cut.partitions.iter().any(|part| part.tracking.is_none()) => {
             refuse("the snapshot does not track changes, which a replica needs")
         }

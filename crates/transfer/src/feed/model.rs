@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet, integer};
+use mds_types::database::DatabaseCount;
 
 use crate::error::{refuse, shown};
 use crate::export::Export;
@@ -63,7 +64,7 @@ impl Model {
     /// The snapshot cannot be read.
     pub fn difference_from(&mut self, records: &dyn Records, at_ms: u64) -> Result<Option<String>> {
         let mut expected = Contents::at(at_ms);
-        let pairs = Mapping::All.pairs().into_iter();
+        let pairs = Mapping::All.pairs(DatabaseCount::BASE).into_iter();
         let export = Export {
             records,
             keyspaces: pairs.map(|(number, keyspace)| (keyspace, number)).collect(),

@@ -29,7 +29,7 @@ impl Importer<'_> {
     }
 
     fn drop_index(&mut self, database: u64, name: &Bytes) -> Result<()> {
-        let keyspace = self.rules.mapping.keyspace_of(database).flatten();
+        let keyspace = self.rules.keyspace_of(database).flatten();
         if keyspace.is_none() || !self.rules.is_first_master() {
             return Ok(());
         }

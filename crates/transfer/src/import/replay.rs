@@ -117,7 +117,7 @@ impl Importer<'_> {
             (b"FLUSHALL", _) => self.clear(None),
             (b"FLUSHDB", _) => self.clear(Some(self.database)),
             (b"SWAPDB", 3) => match [number(&words, 1)?, number(&words, 2)?]
-                .map(|it| self.rules.mapping.keyspace_of(it))
+                .map(|it| self.rules.keyspace_of(it))
             {
                 [one, other] if one == other => Ok(()),
                 _ => self.cannot_replay(&words, false, "cannot be replayed here"),
@@ -303,7 +303,7 @@ impl Importer<'_> {
             return Ok(());
         };
         let is_meant = |keyspace: &Keyspace| {
-            database.is_none_or(|database| rules.mapping.keyspace_of(database) == Some(*keyspace))
+            database.is_none_or(|database| rules.keyspace_of(database) == Some(*keyspace))
         };
         let mut keyspaces = loader.keyspaces.clone().into_iter().filter(is_meant);
         let is_own = |key: &[u8]| rules.slots.hold(key);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_commands::{is_marker, is_page, normalised_json};
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, PREFIX_BYTES, database_of};
+use mds_types::database::{DatabaseCount, LIBRARIES, database_of, prefix};
 use mds_types::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
@@ -29,22 +29,20 @@ pub enum Mapping {
 
 impl Mapping {
     /// All keyspaces that may receive keys, each with its database in the source.
-    pub fn pairs(self) -> Vec<(u64, Keyspace)> {
+    pub fn pairs(self, databases: DatabaseCount) -> Vec<(u64, Keyspace)> {
         match self {
-            Mapping::All => (0..DATABASE_COUNT)
-                .map(|it| (it.into(), Some(it)))
-                .collect(),
+            Mapping::All => databases.all().map(|it| (it.into(), Some(it))).collect(),
             Mapping::Into(keyspace) => vec![(0, keyspace)],
             Mapping::Only(database, keyspace) => vec![(database, keyspace)],
         }
     }
 
     /// The keyspace for a database of the source.
-    pub(crate) fn keyspace_of(self, database: u64) -> Option<Keyspace> {
+    fn keyspace_of(self, database: u64, databases: DatabaseCount) -> Option<Keyspace> {
         match self {
             Mapping::All => u8::try_from(database)
                 .ok()
-                .filter(|it| *it < DATABASE_COUNT)
+                .filter(|it| databases.contains(*it))
                 .map(Some),
             Mapping::Into(keyspace) => (database == 0).then_some(keyspace),
             Mapping::Only(only, keyspace) => (database == only).then_some(keyspace),
@@ -75,6 +73,8 @@ pub struct Rules {
     pub now_ms: u64,
     /// What may be left out.
     pub skip: Vec<Skip>,
+    /// The target's number of databases.
+    pub databases: DatabaseCount,
     /// The target's limit on the size of a value.
     pub value_bytes_max: usize,
     /// See [`State::element_bytes_max`].
@@ -92,6 +92,7 @@ impl Default for Rules {
             skip: Vec::new(),
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: Some(ELEMENT_BYTES_MAX),
+            databases: DatabaseCount::BASE,
             slots: Slots::all(),
         }
     }
@@ -102,6 +103,17 @@ impl Rules {
     pub fn limit_to(&mut self, target: &State) {
         self.value_bytes_max = target.value_bytes_max;
         self.element_bytes_max = target.element_bytes_max;
+        self.databases = target.databases;
+    }
+
+    /// See [`Mapping::pairs`].
+    pub fn pairs(&self) -> Vec<(u64, Keyspace)> {
+        self.mapping.pairs(self.databases)
+    }
+
+    /// The keyspace for a database of the source.
+    pub(crate) fn keyspace_of(&self, database: u64) -> Option<Keyspace> {
+        self.mapping.keyspace_of(database, self.databases)
     }
 
     pub(super) fn string_bytes_max(&self) -> usize {
@@ -139,7 +151,7 @@ impl Rules {
         let is_chosen =
             prefixes.is_empty() || prefixes.iter().any(|prefix| index.overlaps(&prefix.0));
         let refuse = |why: &str| Err(Obstacle::of_indexes(format!("{index}: {why}")));
-        match self.mapping.keyspace_of(index.database) {
+        match self.keyspace_of(index.database) {
             _ if !is_chosen => Ok(None),
             None if matches!(self.mapping, Mapping::Only(..)) => Ok(None),
             None => refuse("its database is not imported"),
@@ -165,10 +177,13 @@ impl Rules {
             let (key, why) = (Some((database, key.clone())), why.to_owned());
             Err(Obstacle { kind, key, why })
         };
-        let keyspace = match (self.mapping.keyspace_of(database), self.mapping) {
+        let keyspace = match (self.keyspace_of(database), self.mapping) {
             _ if !self.chooses(database, key) => return Ok(None),
             (Some(keyspace), _) => keyspace,
-            (None, Mapping::All) => return refuse(Skip::Databases, "the databases are 0 to 15"),
+            (None, Mapping::All) => {
+                let why = self.databases.check(database).err().unwrap_or_default();
+                return refuse(Skip::Databases, &why);
+            }
             (None, _) => {
                 return refuse(
                     Skip::Databases,
@@ -177,7 +192,7 @@ impl Rules {
             }
         };
         let is_hidden = keyspace.is_none() && (database_of(key).is_some() || key == LIBRARIES);
-        if key.len() + keyspace.map_or(0, |_| PREFIX_BYTES) > KEY_BYTES_MAX {
+        if key.len() + keyspace.map_or(0, |database| prefix(database).len()) > KEY_BYTES_MAX {
             refuse(Skip::Limits, "its name is too long")
         } else if key.is_empty() && keyspace.is_none() {
             refuse(Skip::Limits, "the Cluster port has no empty key")

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::BASE_DATABASES;
 
 use super::{Master, Reply};
 use crate::Result;
@@ -206,9 +206,9 @@ impl Candidate {
         let mut verdict = "can follow this cluster as a replica".to_owned();
         if self
             .databases
-            .is_some_and(|count| count < DATABASE_COUNT.into())
+            .is_some_and(|count| count < BASE_DATABASES.into())
         {
-            verdict += &format!(" only after you set `databases {DATABASE_COUNT}` there");
+            verdict += &format!(" only after you set `databases {BASE_DATABASES}` there");
         }
         verdict.extend(lacking.map(|data| format!(", as long as you store no {data}")));
         verdict

@@ -3,13 +3,13 @@
 //! An unknown option becomes an argument too, so that the import refuses it by name.
 
 use bytes::Bytes;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::DatabaseCount;
 
 use super::{Connection, Reply};
 use crate::builder::word;
 use crate::{Index, Result};
 
-/// The indexes of the databases 0 to 15, or `None` if the user may not read them. Database 0 must
+/// The indexes of all databases, or `None` if the user may not read them. Database 0 must
 /// be selected, and is so afterwards.
 ///
 /// # Errors
@@ -25,7 +25,7 @@ pub fn read_indexes(connection: &mut Connection) -> Result<Option<Vec<Index>>> {
 
 fn read_databases(connection: &mut Connection, selected: &mut u64) -> Result<Option<Vec<Index>>> {
     let mut indexes = Vec::new();
-    for database in 0..u64::from(DATABASE_COUNT) {
+    for database in DatabaseCount::MAX.all().map(u64::from) {
         if database > 0 {
             connection.send(&["SELECT".into(), word(database)]);
             if matches!(connection.reply()?, Reply::Error(_)) {

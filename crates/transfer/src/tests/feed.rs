@@ -111,6 +111,7 @@ impl Cuts for Node {
             missing: Vec::new(),
             loading_databases: Vec::from_iter(self.is_importing.get().then_some(3)),
             loading_cluster_keys: false,
+            databases: Default::default(),
             flush_records: BTreeMap::new(),
             loading_prefixes: Vec::new(),
         })

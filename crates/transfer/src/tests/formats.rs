@@ -48,7 +48,8 @@ fn what_cannot_be_held_is_named_and_left_out_only_if_allowed() {
         [
             "key `vectors` of database 0: its value has the module type vectorset",
             "key `array` of database 0: its value is an array",
-            "key `beyond` of database 16: the databases are 0 to 15",
+            "key `beyond` of database 16: the databases are 0 to 15: start a node with \
+             `--databases 17` or more",
         ]
     );
     let (cluster, mut rules) = (Fake::default(), Rules::default());

@@ -1,6 +1,7 @@
 //! How `--before-flush` uses the IDs of flushes.
 
 use super::*;
+use mds_types::database::BASE_DATABASES;
 
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 
@@ -79,7 +80,7 @@ fn a_slow_flushall_is_one_command_unless_a_second_has_overtaken_it() {
         scene.flush_by(FlushCommand::of_all(1), 0..1);
         store.pause(10 * MINUTE_MS);
         scene.back_up();
-        scene.flush_by(FlushCommand::of_all(last_id), 1..DATABASE_COUNT);
+        scene.flush_by(FlushCommand::of_all(last_id), 1..BASE_DATABASES);
         scene.back_up();
         let choice = scene.before_flush(&[]);
         if last_id == 1 {

@@ -385,7 +385,7 @@ impl Command<'_> {
         let manifest = opened.manifest;
         let is_whole = options.keyspaces.is_empty() && options.prefix.is_empty();
         // Counting the keys of the Cluster port reads all partitions.
-        let shown = all_keyspaces().filter(|keyspace| {
+        let shown = all_keyspaces(self.node.state()?.databases).filter(|keyspace| {
             is_whole && keyspace.is_some() || prepared.loads.contains_key(keyspace)
         });
         let present = self.node.key_counts(shown, &options.prefix)?;
@@ -568,6 +568,15 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     opened
         .check_key_count(prepared.key_count())
         .map_err(refused)?;
+    let databases = node.state()?.databases;
+    if let Some(last) = prepared.loads.keys().flatten().max() {
+        let lacks = |why| Failure::usage(format!("the restore needs database {last}, but {why}"));
+        databases.check((*last).into()).map_err(lacks)?;
+    }
+    // The other databases have no keys to restore.
+    settings
+        .database_limits
+        .retain(|database, _| databases.contains(*database));
     command.check_prefix(&options, &prepared)?;
     let unlimited = command.limits_to_undo(&manifest, &options);
     command.check_eviction(&manifest, &prepared, &unlimited)?;

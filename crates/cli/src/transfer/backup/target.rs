@@ -154,7 +154,7 @@ impl Node {
     /// Its flushes and its numbers of keys. The latest flush may be in no backup yet, and an
     /// earlier one must not be taken for it.
     pub(super) fn outline(&self) -> Result<Outline> {
-        let counts = self.key_counts(all_keyspaces(), &Bytes::new())?;
+        let counts = self.key_counts(all_keyspaces(self.state()?.databases), &Bytes::new())?;
         let wanted = Wanted {
             tracks_changes: true,
             ..Wanted::default()

@@ -325,6 +325,7 @@ fn command_for(
         RingRequest::SetDefaultKeyspace { .. }
         | RingRequest::AdmitRedisReplica(_)
         | RingRequest::NoteReplacement(_)
+        | RingRequest::AddDatabases(_)
         | RingRequest::Declare(..)
             if state.level < mds_raft::state::levels::SAFE_DEFAULTS =>
         {
@@ -340,6 +341,7 @@ fn command_for(
         RingRequest::Declare(values, in_force) => {
             return Ok(Command::Declare(values.clone(), in_force.clone()));
         }
+        RingRequest::AddDatabases(wanted) => return Ok(Command::AddDatabases(*wanted)),
         RingRequest::MergeSettings(change) => {
             return Ok(Command::MergeSettings(change.clone()));
         }

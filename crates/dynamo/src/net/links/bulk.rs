@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::BASE_DATABASES;
 use mds_types::limits::FRAME_BYTES_MAX;
 
 use crate::wire::{self, Message};
@@ -24,7 +24,8 @@ pub(super) const STEP_BYTES: usize = 256 * 1024;
 /// copies, or all others that have an order. Plain reads and writes have none, nor have pings.
 type Order = Option<usize>;
 
-const OTHERS: usize = DATABASE_COUNT as usize;
+/// Each further database shares the order of a base database.
+const OTHERS: usize = BASE_DATABASES as usize;
 const COPIES: usize = OTHERS + 1;
 
 fn order_of(message: &Message) -> Order {
@@ -33,11 +34,7 @@ fn order_of(message: &Message) -> Order {
         Get(_) | GetReply(_) | Put(_) | Relay(_) | PutReply(_) | Ping(_) | Pong(_)
         | LargeTransfer(_) => None,
         Message::StreamReply(_) => Some(COPIES),
-        _ => Some(
-            message
-                .database()
-                .map_or(OTHERS, |it| OTHERS.min(it as usize)),
-        ),
+        _ => Some(message.database().map_or(OTHERS, |it| it as usize % OTHERS)),
     }
 }
 

@@ -27,6 +27,7 @@ use std::time::Duration;
 use mds_cluster::ClusterView;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::round_trips::distance_of;
+use mds_types::database::DatabaseSet;
 use mds_types::{NodeId, planted};
 
 use crate::api::{FRONT_RESP, Tag};
@@ -92,8 +93,8 @@ struct Report {
     batch_bytes_max: Option<u64>,
     /// The members that are distant from it. This node's own are in its links.
     distances: Vec<Distance>,
-    /// The caches in which it has a gap, one bit for each database.
-    cache_gaps: u32,
+    /// The caches in which it has a gap.
+    cache_gaps: DatabaseSet,
     /// Its messages wait in the queue of a link. That moves no role: the load would move with it.
     is_congested: bool,
 }
@@ -106,7 +107,7 @@ impl Report {
             unreachable: pong.unreachable.iter().copied().map(NodeId).collect(),
             batch_bytes_max: pong.batch_bytes_max,
             distances: pong.distances.clone(),
-            cache_gaps: pong.cache_gaps,
+            cache_gaps: DatabaseSet::from_parts(pong.cache_gaps, &pong.other_cache_gaps),
             is_congested: pong.is_congested,
         }
     }
@@ -128,8 +129,8 @@ pub struct Abilities {
     pub work: work::WorkMeter,
     /// The requests in flight whose Redis clients have chosen a timeout.
     own_timeouts: BTreeSet<u64>,
-    /// The caches in which this node has a gap, one bit for each database.
-    pub own_cache_gaps: u32,
+    /// The caches in which this node has a gap.
+    pub own_cache_gaps: DatabaseSet,
 }
 
 impl Abilities {
@@ -342,8 +343,8 @@ impl Ranking<'_> {
 
     /// As [`Ranking::background_node`], among the replicas that have no gap in a cache.
     pub fn evictor(&self, database: u8, replicas: &Replicas) -> Option<NodeId> {
-        let gaps = |node| self.report(node).map_or(0, |report| report.cache_gaps);
-        self.background_node_among(replicas, |node| gaps(node) & (1 << database) == 0)
+        let lacks_gap = |report: &Report| !report.cache_gaps.contains(database);
+        self.background_node_among(replicas, |node| self.report(node).is_none_or(lacks_gap))
     }
 
     fn background_node_among(

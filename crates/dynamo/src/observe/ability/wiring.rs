@@ -85,7 +85,8 @@ impl Core {
     pub(crate) fn with_own_report(&self, mut pong: Pong) -> Pong {
         if let Some(report) = self.abilities.reports.get(&self.view.me) {
             pong.state = report.state as u32;
-            pong.cache_gaps = report.cache_gaps;
+            pong.cache_gaps = report.cache_gaps.base_bits().into();
+            pong.other_cache_gaps = report.cache_gaps.others();
             pong.is_congested = report.is_congested;
             pong.unreachable = report.unreachable.iter().map(|node| node.0).collect();
         }

@@ -9,7 +9,13 @@ import { textOf } from '../value.js'
 
 const ASKS = 4 // a page of a listing may be empty and not be the last: so many are read to find a key
 
-export const KEYSPACES = [...Array.from({ length: 16 }, (_, number) => String(number)), 'cluster']
+const DATABASES_MAX = 256
+
+/** @param {number} count */
+const databases = (count) => Array.from({ length: count }, (_, number) => String(number))
+
+/** All that a cluster can have. The node refuses those that it lacks. */
+export const KEYSPACES = [...databases(DATABASES_MAX), 'cluster']
 
 /** @param {Db} db */
 export const nameOf = (db) => (db === 'cluster' ? 'Cluster port' : `Database ${db}`)
@@ -38,15 +44,24 @@ export async function usual() {
 
 /** A list to choose from. It shows the numbers of keys if the user may run INFO. @param {Db} db @param {(db: Db) => void} chosen */
 export function chooser(db, chosen) {
-  const options = KEYSPACES.map((one) => h('option', { value: one, selected: one === db }, nameOf(one)))
-  const select = h('select', { onchange: () => chosen(select.value) }, options)
+  const option = (/** @type {Db} */ one) => h('option', { value: one, selected: one === db }, nameOf(one))
+  const options = databases(Math.max(session.databases, Number(db) + 1 || 0)).map(option)
+  const clusterPort = option('cluster')
+  const select = h('select', { onchange: () => chosen(select.value) }, [...options, clusterPort])
   // INFO on the Cluster port counts the keys of the databases too, so that keyspace gets no number.
-  call('0', ['INFO', 'keyspace']).then(
-    (info) => {
-      for (const [, one, keys] of (textOf(info) ?? '').matchAll(/^db(\d+):keys=(\d+)/gm))
-        options[Number(one)].textContent = `${nameOf(one)} (${plural(Number(keys), 'key')})`
-    },
-    () => {},
-  )
+  call('0', ['INFO', 'keyspace'])
+    .finally(() => {
+      // This may have been the first answer of the node.
+      const added = databases(session.databases).slice(options.length).map(option)
+      clusterPort.before(...added)
+      options.push(...added)
+    })
+    .then(
+      (info) => {
+        for (const [, one, keys] of (textOf(info) ?? '').matchAll(/^db(\d+):keys=(\d+)/gm))
+          options[Number(one)].textContent = `${nameOf(one)} (${plural(Number(keys), 'key')})`
+      },
+      () => {},
+    )
   return { root: h('label', null, 'Keyspace', select), select }
 }

@@ -1,12 +1,12 @@
 //! Requests, hints, repairs and the scrub: what the core counts.
 
 use mds_node::{CoreStats, LatencyHistogram, Outcomes};
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::DatabaseCount;
 
 use crate::database::{Reading, Sample};
 
 /// All that the core counts.
-pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
+pub(super) fn core_samples(core: &CoreStats, databases: DatabaseCount) -> Vec<Sample> {
     let operations = [
         ("get", &core.gets),
         ("put", &core.puts),
@@ -100,14 +100,14 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         gauge "store_backlog" = core.store_backlog,
             "Writes queued for the store and not yet completed.";
     });
-    samples.extend((0..DATABASE_COUNT).map(|database| {
+    samples.extend(databases.all().map(|database| {
         let help = "1 if this node is the sequencer of the database.";
-        let leads = core.sequenced_mask >> database & 1;
+        let leads = core.sequenced.contains(database);
         Sample::gauge("sequencer_leads", help, leads.into()).with("database", database.to_string())
     }));
-    samples.extend((0..DATABASE_COUNT).map(|database| {
+    samples.extend(databases.all().map(|database| {
         let help = "1 if this node cannot go on building a search index of the database.";
-        let is_stalled = core.stalled_builds_mask >> database & 1;
+        let is_stalled = core.stalled_builds.contains(database);
         Sample::gauge("index_build_stalled", help, is_stalled.into())
             .with("database", database.to_string())
     }));

@@ -35,7 +35,7 @@ pub(crate) fn node_samples(
     condition: &Condition,
     keyring: Option<&Keyring>,
 ) -> Vec<Sample> {
-    let mut samples = core_samples(&stats.core);
+    let mut samples = core_samples(&stats.core, view.databases);
     samples.extend(samples! {
         counter "logins_failed" = stats.logins_failed,
             "Logins that failed because of a wrong password or an unknown user.";

@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mds_dynamo::rings::RingMap;
 use mds_protocol::sequence::Acceptor;
-use mds_types::database::{DATABASE_COUNT, prefix};
+use mds_types::database::{BASE_DATABASES, DatabaseCount, prefix};
 use mds_types::slot::partition_of;
 use mds_types::{NodeId, TopologyVersion, Version};
 
@@ -40,13 +40,27 @@ use crate::front::Coverage;
 use crate::sequencer::Sequencers;
 use crate::wire::{LastBatch, LastBatches};
 
-/// The last batches of this node. `None` if it has forgotten any.
+/// The last batches of this node. `None` if it has forgotten any. The databases behind the
+/// last one that it uses are left out.
 pub(super) fn last_batches(sequencers: &Sequencers, ring: TopologyVersion) -> Option<LastBatches> {
-    let databases = (0..DATABASE_COUNT).map(|database| last_batch(sequencers.acceptor(database)));
+    let numbers = sequencers.count_in_use().all();
+    let databases = numbers.map(|database| last_batch(sequencers.acceptor(database)));
     Some(LastBatches {
         topology: ring.0,
         databases: databases.collect::<Option<_>>()?,
     })
+}
+
+/// What a witness says of a database that it has left out.
+static UNUSED: LastBatch = LastBatch {
+    ballot: None,
+    number: 0,
+    is_pending: false,
+    is_proposed_again: false,
+};
+
+fn batch_in(all: &LastBatches, database: usize) -> &LastBatch {
+    all.databases.get(database).unwrap_or(&UNUSED)
 }
 
 fn last_batch(acceptor: &Acceptor) -> Option<LastBatch> {
@@ -66,6 +80,7 @@ pub(super) struct Witnesses {
     /// From the latest heartbeat of each witness.
     batches: BTreeMap<NodeId, LastBatches>,
     coverage: Coverage,
+    databases: DatabaseCount,
     /// Whether `coverage` follows from the other fields. It is not computed in every turn.
     is_coverage_current: bool,
     has_gap: bool,
@@ -74,9 +89,10 @@ pub(super) struct Witnesses {
 impl Witnesses {
     /// A node whose heartbeat has no `batches` is no witness.
     pub(super) fn on_heartbeat(&mut self, from: NodeId, batches: Option<LastBatches>) {
-        let batches = batches.filter(|all| all.databases.len() == usize::from(DATABASE_COUNT));
+        let batches = batches.filter(|all| all.databases.len() >= usize::from(BASE_DATABASES));
         let may_hide_write = match (self.batches.remove(&from), &batches) {
-            (Some(before), Some(after)) => std::iter::zip(&before.databases, &after.databases)
+            (Some(before), Some(after)) => (0..before.databases.len().max(after.databases.len()))
+                .map(|database| (batch_in(&before, database), batch_in(after, database)))
                 .any(|(old, new)| old.ballot != new.ballot || old != new && self.is_of_silent(new)),
             (Some(_), None) => true,
             (None, _) => false,
@@ -84,6 +100,12 @@ impl Witnesses {
         self.has_gap |= may_hide_write && !self.silent.is_empty();
         self.batches.extend(batches.map(|batches| (from, batches)));
         self.is_coverage_current = false;
+    }
+
+    /// The cluster has so many databases to cover.
+    pub(super) fn set_databases(&mut self, databases: DatabaseCount) {
+        self.is_coverage_current &= self.databases == databases;
+        self.databases = databases;
     }
 
     /// Forgets the witnesses that are not heard.
@@ -116,7 +138,12 @@ impl Witnesses {
         let has_ring = rings.version() > TopologyVersion(0);
         if self.silent.is_empty() {
             Coverage::All
-        } else if has_ring && (0..DATABASE_COUNT).all(|database| self.covers(database, rings)) {
+        } else if has_ring
+            && self
+                .databases
+                .all()
+                .all(|database| self.covers(database, rings))
+        {
             Coverage::Databases
         } else {
             Coverage::Nothing
@@ -125,7 +152,7 @@ impl Witnesses {
 
     /// Rules 1 and 2.
     fn covers(&self, database: u8, rings: &RingMap) -> bool {
-        let partition = partition_of(&prefix(database), rings.partition_count());
+        let partition = partition_of(prefix(database), rings.partition_count());
         let replicas = rings.write_replicas(partition);
         let witnesses = replicas
             .nodes()
@@ -133,7 +160,7 @@ impl Witnesses {
             .enumerate()
             .filter_map(|(index, node)| {
                 let all = self.batches.get(node)?;
-                let batch = all.databases.get(usize::from(database))?;
+                let batch = batch_in(all, database.into());
                 (all.topology == rings.version().0).then_some((index, batch))
             });
         let has_doubt = witnesses.clone().any(|(_, batch)| {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mds_commands::search::is_index_key;
-use mds_types::database::PREFIX_BYTES;
+use mds_types::database::client_name;
 use mds_types::{Hlc, Version};
 
 use super::ranges::Ranges;
@@ -98,7 +98,7 @@ impl Pool {
     /// Adds a key unless this version or a newer one is here. It may displace more recent keys.
     pub(super) fn offer(&mut self, key: &[u8], info: KeyInfo, used: Hlc, ranges: &mut Ranges) {
         // A search index counts towards the size, and shrinks with its documents.
-        if key.get(PREFIX_BYTES..).is_some_and(is_index_key) {
+        if is_index_key(client_name(key)) {
             return;
         }
         match self.items.get(key) {

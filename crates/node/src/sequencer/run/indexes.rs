@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use mds_commands::Stored;
 use mds_commands::search::{CATALOG_KEY, Catalog, is_index_key};
-use mds_types::database::{PREFIX_BYTES, key_in};
+use mds_types::database::{client_name, key_in};
 use mds_types::{Body, Collection, Record};
 
 use super::{Obstacle, Run, Source};
@@ -60,7 +60,7 @@ pub(super) fn is_document(record: &Record) -> bool {
 
 /// Refuses to overwrite, move or expire the record of an index.
 pub(super) fn check_reserved(key: &[u8], stored: &Stored) -> Result<(), RequestError> {
-    let is_reserved = is_index_key(&key[PREFIX_BYTES..]);
+    let is_reserved = is_index_key(client_name(key));
     let is_allowed = match stored.body {
         Body::Tombstone => true,
         Body::Collection(Collection::Index, _) => is_reserved && stored.expires_at_ms.is_none(),
@@ -80,8 +80,8 @@ impl Source {
         let is_covered = match &*self.indexes() {
             Indexes::None => false,
             Indexes::Unread => true,
-            Indexes::Listed(_) if is_index_key(&key[PREFIX_BYTES..]) => return true,
-            Indexes::Listed(catalog) => catalog.covers(&key[PREFIX_BYTES..]),
+            Indexes::Listed(_) if is_index_key(client_name(key)) => return true,
+            Indexes::Listed(catalog) => catalog.covers(client_name(key)),
         };
         is_covered
             && self

@@ -7,7 +7,7 @@ use mds_commands::search::CATALOG_KEY;
 use mds_commands::{Events, Published, Reply, is_page};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, Effects, Execution, Maintenance, Program};
-use mds_types::database::PREFIX_BYTES;
+use mds_types::database::client_name;
 use mds_types::flush::FlushCommand;
 use mds_types::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::{Body, Collection, Record, Version};
@@ -407,12 +407,12 @@ impl Run {
             let is_stream = |it: Record| it.collection() == Some(Collection::Stream);
             for ((key, stored), existed) in effects.writes.into_iter().zip(counted) {
                 if stored.body == Body::Tombstone
-                    && !is_page(&key[PREFIX_BYTES..])
+                    && !is_page(client_name(&key))
                     && source.get(&key).flatten().is_some_and(is_stream)
                 {
                     self.deleted_streams.push(key.clone());
                 }
-                if key[PREFIX_BYTES..] == *CATALOG_KEY {
+                if client_name(&key) == CATALOG_KEY {
                     *source.indexes() = Indexes::of(&stored.body);
                 }
                 let record = Record {

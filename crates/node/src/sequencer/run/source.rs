@@ -11,7 +11,7 @@ use mds_commands::search::{Catalog, KeyPage};
 use mds_commands::{DecodedTrees, Found, NotListed, TreeName, is_page};
 use mds_protocol::sequence::{Header, is_flushed, is_key};
 use mds_storage::store::{MergedState, StoreReader};
-use mds_types::database::{PREFIX_BYTES, before_keys, client_key, key_in, prefix, put_key_in};
+use mds_types::database::{before_keys, client_key, client_name, key_in, prefix, put_key_in};
 use mds_types::{Body, Hlc, Record, Version, planted};
 
 use super::indexes::{Indexes, is_document};
@@ -229,7 +229,7 @@ impl Source {
     /// Whether a key is in the count. `None` if that is not at hand.
     pub(super) fn counts(&self, key: &[u8]) -> Option<bool> {
         let known = self.known.borrow();
-        if known.count.keys.is_none() || is_page(key.get(PREFIX_BYTES..)?) {
+        if known.count.keys.is_none() || is_page(client_name(key)) {
             return Some(false);
         }
         let counts = |record: &Record| known.is_counted(record);
@@ -252,7 +252,7 @@ impl Source {
         let counted_keys = self.counted_keys.borrow();
         let mut found = counted_keys.iter();
         let counts = |key: &Bytes| {
-            let name = key.get(PREFIX_BYTES..).filter(|name| !is_page(name));
+            let name = Some(client_name(key)).filter(|name| !is_page(name));
             match name.and_then(|name| found.find(|(other, _)| other == name)) {
                 Some((_, is_counted)) => {
                     debug_assert_ne!(self.counts(key), Some(!is_counted));
@@ -285,17 +285,17 @@ impl Source {
         let store = self.store.as_ref()?;
         let known = self.known.borrow();
         let prefix = prefix(self.database);
-        let partition = store.partition_of(&prefix);
+        let partition = store.partition_of(prefix);
         let scan = || store.scan_page(partition, Some(after), records_max, SCAN_STEP_BYTES);
         let (stored, has_more) = self.worker.as_ref()?.switched(scan).ok()?;
         let mut own = stored
             .iter()
-            .filter(|record| record.key.starts_with(&prefix));
+            .filter(|record| record.key.starts_with(prefix));
         if own.any(|record| self.is_later(record)) {
             return None;
         }
         let last = stored.last().filter(|_| has_more).map(|it| &it.key);
-        let end = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
+        let end = last.filter(|key| key.starts_with(prefix) || key[..] < prefix[..]);
         let is_within = |record: &&Record| end.is_none_or(|end| record.key <= end);
         let committed = known.overlay.written_after(after);
         let written = known.writes.records().iter().filter(|it| it.key > after);
@@ -306,7 +306,7 @@ impl Source {
         current.extend(all.map(|record| (&record.key, record)));
         current
             .into_values()
-            .filter(|record| record.key.starts_with(&prefix))
+            .filter(|record| record.key.starts_with(prefix))
             .for_each(visit);
         Some(end.map(|key| Bytes::copy_from_slice(key)))
     }

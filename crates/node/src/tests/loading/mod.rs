@@ -6,7 +6,7 @@ mod nodes;
 use mds_commands::{Events, Reply, marker_key};
 use mds_exec::{LoadBatch, Program};
 use mds_transfer::{Error, Importer, Keyspace, Mapping, Plan, Rules, Session, Stage};
-use mds_types::database::before_keys;
+use mds_types::database::{DatabaseCount, before_keys};
 use mds_types::random::SplitMix64;
 use mds_types::slot::{partition_of, slot_of};
 
@@ -148,7 +148,7 @@ fn a_replica_is_consistent_only_with_a_batch_from_after_the_load() {
                 .io
                 .store()
                 .reader()
-                .databases();
+                .databases(DatabaseCount::BASE);
             states.iter().all(|state| state.is_consistent)
         })
     };

@@ -7,7 +7,7 @@ use mds_exec::{LoadBatch, Loaded, Program};
 use mds_transfer::wire::{Change, State};
 use mds_transfer::{Cluster, Error, Keyspace, Page, Result, wire};
 use mds_types::Record;
-use mds_types::database::key_in;
+use mds_types::database::{DatabaseCount, key_in};
 use mds_types::random::SplitMix64;
 
 use crate::api::Submit;
@@ -84,7 +84,7 @@ impl World {
                 .collect();
             view.load = self.load.as_ref().map(|load| Load {
                 id: load.id,
-                databases: load.databases.iter().fold(0, |all, it| all | 1 << it),
+                databases: load.databases.iter().copied().collect(),
                 has_cluster_keys: load.cluster_keys,
                 note: load.note.clone(),
             });
@@ -174,6 +174,7 @@ impl Cluster for Nodes {
             has_prefixes: false,
             has_flush: true,
             has_handover: true,
+            databases: DatabaseCount::BASE,
         })
     }
 

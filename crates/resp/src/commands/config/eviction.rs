@@ -13,7 +13,6 @@ use std::borrow::Cow;
 
 use mds_node::front::Errand;
 use mds_types::EvictionPolicy;
-use mds_types::database::DATABASE_COUNT;
 
 use super::{Call, failed};
 
@@ -116,7 +115,7 @@ pub(super) fn choose(
     match call.conn.space.database() {
         None if limit > Some(0) => Err(failed("maxmemory", NEEDS_DATABASE)),
         Some(database) if new_limit.is_none() && has_configured(&database) => {
-            let databases = (0..DATABASE_COUNT).filter(has_configured).collect();
+            let databases = call.view.databases.all().filter(has_configured).collect();
             Ok((new, Some(Errand::RemoveBounds(databases))))
         }
         Some(database) if new_limit != old_limit => {

@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use mds_commands::{Events, integer};
-use mds_types::database::DATABASE_COUNT;
 
 use super::eviction::{POLICIES, maxmemory};
 use super::{Call, Change, PASSWORD, Shared};
@@ -63,8 +62,8 @@ pub(super) const SETTINGS: &[Setting] = settings! {
     "commandlog-large-reply-max-len": |call| call.shared.stats.large_replies.len_max(),
         |_, text| length(text, |it| &mut it.stats.large_replies);
     "daemonize": |_| "no", |_, _| immutable("a node always runs in the foreground");
-    "databases": |call| if call.is_cluster() { 1 } else { DATABASE_COUNT },
-        |_, _| immutable("the number of databases is fixed");
+    "databases": |call| if call.is_cluster() { 1 } else { call.view.databases.get() },
+        |_, _| immutable("start a node with a higher setting databases");
     "dbfilename": |call| call.shared.config.rdb_file.name, |_, _| immutable(ONLY_AT_START);
     "dir": |call| call.shared.config.rdb_file.dir, |_, _| immutable(ONLY_AT_START);
     "latency-monitor-threshold": |call| call.shared.stats.spikes.threshold_ms,

@@ -9,11 +9,13 @@
 //! 3. Leaving the options out removes the limits that they have set. The cluster remembers which
 //!    databases had none then.
 
+use std::collections::BTreeMap;
+
 use mds_cluster::ClusterView;
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
 use mds_types::EvictionPolicy;
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::{DatabaseCount, DatabaseSet};
 
 use super::{UNSETTLED, change};
 use crate::option_history::{self, Change, History, LEFT_OUT};
@@ -21,7 +23,8 @@ use crate::option_history::{self, Change, History, LEFT_OUT};
 /// The name of both options in the [`History`].
 pub(super) const OPTION: &str = "maxmemory";
 
-/// The name under which it has a bit for each database that was exempt from the last eviction.
+/// The name under which it has a bit for each database that was exempt from the last eviction. One
+/// value has 64 databases, so there may be more [names](exempt_name).
 const EXEMPT: &str = "databases without maxmemory";
 
 const KEPT: &str = "the cluster keeps the size limits of its databases, which differ from \
@@ -79,20 +82,51 @@ pub(super) fn has_always_been_alone(view: &ClusterView) -> bool {
 }
 
 fn databases_with(limit: Limit, view: &ClusterView) -> impl Iterator<Item = u8> {
-    (0..DATABASE_COUNT).filter(move |database| view.limit_of(*database) == limit)
+    view.databases
+        .all()
+        .filter(move |database| view.limit_of(*database) == limit)
 }
 
 /// Whether most databases have this limit. Commands may have given the others their own.
 fn is_in_force(limit: Limit, view: &ClusterView) -> bool {
-    2 * databases_with(limit, view).count() > DATABASE_COUNT.into()
+    2 * databases_with(limit, view).count() > view.databases.get().into()
 }
 
-/// A bit for each database that a command has exempted from eviction, while options set `replaced`.
-fn exempt_databases(replaced: Limit, view: &ClusterView) -> u64 {
-    if replaced.is_none() && is_in_force(None, view) {
-        return option_history::latest(&view.declarations, EXEMPT).unwrap_or(0);
+/// The limit that new databases get: the one that options have given most others. `own`: the
+/// options of this node, which the cluster may have no record of.
+pub(super) fn limit_for_new_databases(own: Option<Limits>, view: &ClusterView) -> Limit {
+    let declared = option_history::latest(&view.declarations, OPTION).and_then(Limits::decode);
+    let mut limits = [declared, own].into_iter().flatten().map(Limits::limit);
+    limits.find(|limit| limit.is_some() && is_in_force(*limit, view))?
+}
+
+fn exempt_name(database: u8) -> String {
+    match database / 64 {
+        0 => EXEMPT.to_owned(),
+        word => format!("{EXEMPT} {word}"),
     }
-    databases_with(None, view).fold(0, |bits, database| bits | (1 << database))
+}
+
+/// The databases that a command has exempted from eviction, while options set `replaced`.
+fn exempt_databases(replaced: Limit, view: &ClusterView) -> DatabaseSet {
+    if replaced.is_none() && is_in_force(None, view) {
+        let was_exempt = |database: &u8| {
+            let bits = option_history::latest(&view.declarations, &exempt_name(*database));
+            bits.unwrap_or(0) >> (database % 64) & 1 == 1
+        };
+        return view.databases.all().filter(was_exempt).collect();
+    }
+    databases_with(None, view).collect()
+}
+
+/// The names and values with which the cluster remembers these [`exempt_databases`].
+fn exempt_remarks(exempt: DatabaseSet, count: DatabaseCount) -> BTreeMap<String, u64> {
+    let mut remarks = BTreeMap::new();
+    for database in count.all() {
+        let bit = u64::from(exempt.contains(database)) << (database % 64);
+        *remarks.entry(exempt_name(database)).or_default() |= bit;
+    }
+    remarks
 }
 
 /// The limits to change, and the part of the options that has no effect.
@@ -104,7 +138,7 @@ pub(super) struct Plan {
     /// Whether the options are neither known, nor an edit, nor in force.
     is_unsettled: bool,
     /// If eviction ends: the [`exempt_databases`].
-    exempt: Option<u64>,
+    exempt: Option<DatabaseSet>,
 }
 
 impl Plan {
@@ -113,7 +147,10 @@ impl Plan {
         let Some(wanted) = limits.map(Limits::limit) else {
             return Plan::default();
         };
-        let differing = (0..DATABASE_COUNT).filter(|database| view.limit_of(*database) != wanted);
+        let differing = view
+            .databases
+            .all()
+            .filter(|database| view.limit_of(*database) != wanted);
         Plan {
             changes: differing.map(|database| (database, wanted)).collect(),
             ..Plan::default()
@@ -171,9 +208,9 @@ impl Plan {
         let is_only_resized = replaced.is_some_and(|(_, old_policy)| old_policy == policy)
             && (is_in_force(replaced, view) || is_in_force(Some(wanted), view));
         let mut plan = Plan::default();
-        for database in 0..DATABASE_COUNT {
+        for database in view.databases.all() {
             let present = view.limit_of(database);
-            let is_exempt = exempt >> database & 1 == 1 || view.size_caps.contains_key(&database);
+            let is_exempt = exempt.contains(database) || view.size_caps.contains_key(&database);
             let applied = match present {
                 None if is_exempt => None,
                 Some(own @ (own_bytes, own_policy)) if Some(own) != replaced => {
@@ -228,7 +265,9 @@ impl Plan {
             change(handle, &format!("limit database {database}"), errand).await?;
         }
         if let Some(exempt) = self.exempt {
-            history.remark(EXEMPT, exempt);
+            for (name, bits) in exempt_remarks(exempt, handle.view().databases) {
+                history.remark(&name, bits);
+            }
         }
         let Some(limits) = limits else {
             return Ok(None);
@@ -238,7 +277,7 @@ impl Plan {
         if following == 0 {
             history.withhold(OPTION);
         }
-        Ok(if following == usize::from(DATABASE_COUNT) {
+        Ok(if following == usize::from(view.databases.get()) {
             None
         } else if limits.is_volatile && view.bounds.is_empty() {
             Some(NOT_TURNED_ON)
@@ -275,7 +314,9 @@ mod tests {
     /// Its options have made each database a cache of 100 bytes.
     fn cache(members: u64) -> ClusterView {
         let mut view = cluster(members);
-        view.bounds = (0..DATABASE_COUNT)
+        view.bounds = view
+            .databases
+            .all()
             .map(|database| (database, 100))
             .collect();
         view
@@ -287,6 +328,13 @@ mod tests {
 
     fn edit_of_cache(to: Limits, view: &ClusterView) -> Plan {
         edit(Some(all_keys(Some(100))), Some(to), view)
+    }
+
+    fn remember(ended: &Plan, view: &mut ClusterView) {
+        for (name, value) in exempt_remarks(ended.exempt.unwrap(), view.databases) {
+            let option = xxh3_64(name.as_bytes());
+            Arc::make_mut(&mut view.declarations).add(&[Declaration { option, value }]);
+        }
     }
 
     /// `None` if the database is left as it is.
@@ -354,12 +402,34 @@ mod tests {
 
         view.bounds.clear();
         view.size_caps.insert(4, 900);
-        Arc::make_mut(&mut view.declarations).add(&[Declaration {
-            option: xxh3_64(EXEMPT.as_bytes()),
-            value: ended.exempt.unwrap(),
-        }]);
+        remember(&ended, &mut view);
         let resumed = edit(None, limits, &view);
         assert_eq!((resumed.changes.len(), resumed.overruled), (14, vec![3, 4]));
+    }
+
+    #[test]
+    fn any_of_256_databases_can_be_exempt() {
+        let limits = Some(all_keys(Some(100)));
+        let mut view = cluster(1);
+        view.databases = DatabaseCount::MAX;
+        view.bounds = (0..=254).map(|database| (database, 100)).collect();
+        view.bounds.remove(&64);
+        remember(&edit(limits, None, &view), &mut view);
+        view.bounds.clear();
+        let resumed = edit(None, limits, &view);
+        assert_eq!(
+            (resumed.changes.len(), resumed.overruled),
+            (254, vec![64, 255])
+        );
+    }
+
+    #[test]
+    fn new_databases_get_only_a_limit_that_options_have_set() {
+        let limit = |own, view: &ClusterView| limit_for_new_databases(own, view);
+        let same = Some(all_keys(Some(100)));
+        assert_eq!(limit(same, &cache(3)), Some((100, EvictionPolicy::AllKeys)));
+        assert_eq!(limit(same, &cluster(3)), None);
+        assert_eq!(limit(None, &cache(3)), None);
     }
 
     #[test]

@@ -15,8 +15,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_types::database::DATABASE_COUNT;
-use mds_types::{Epoch, PartitionId};
+use mds_types::database::DatabaseCount;
+use mds_types::{Epoch, Hlc, PartitionId};
 
 use super::totals::{Group, Share, Sign, Tallies};
 use super::{Describe, Shared, StoreError, flushed};
@@ -115,8 +115,11 @@ impl Shared {
         }
         let segment = tables.active.segment();
         let active = &mut tables.summary.changes.entry(segment).or_default().tallies;
-        for group in (0..DATABASE_COUNT).map(Group::of_database) {
+        for group in DatabaseCount::MAX.all().map(Group::of_database) {
             let flushed = flushed(&tables.acceptors, group);
+            if flushed == Hlc(0) {
+                continue;
+            }
             checkpoint.tallies.get_mut(group).follow_flush(flushed);
             active.get_mut(group).follow_flush(flushed);
         }

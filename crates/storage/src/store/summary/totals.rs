@@ -6,8 +6,13 @@
 //! bounds on the timestamps of its keys. If they lie on both sides of a new flush, it is in doubt.
 //! That needs a replica which gets later records before it hears of the flush.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf, BufMut, Bytes};
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, database_of, slot_of_database};
+use mds_types::database::{
+    BASE_DATABASES, DatabaseCount, LIBRARIES, database_of, databases_in, slot_of_database,
+};
+use mds_types::limits::SLOT_COUNT;
 use mds_types::slot::partition_of_slot;
 use mds_types::{Body, Collection, Hlc, Kind, PartitionId, Record};
 
@@ -132,19 +137,28 @@ pub(super) enum Sign {
     Subtract,
 }
 
-/// A database, or the Cluster keyspace in one partition. The databases are numbered first.
+/// A database, or the Cluster keyspace in one partition. Checkpoints store these numbers: the base
+/// databases come first, then the partitions, and after all possible partitions the other
+/// databases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Group(usize);
 
 impl Group {
-    const DATABASES: usize = DATABASE_COUNT as usize;
+    const DATABASES: usize = BASE_DATABASES as usize;
+
+    /// What is added to the number of any other database.
+    const OTHERS: usize = SLOT_COUNT as usize;
 
     pub(super) fn of(partition: PartitionId, key: &[u8]) -> Group {
         database_of(key).map_or(Group::of_cluster(partition), Group::of_database)
     }
 
     pub(super) fn of_database(database: u8) -> Group {
-        Group(database.into())
+        if database < BASE_DATABASES {
+            Group(database.into())
+        } else {
+            Group(Group::OTHERS + usize::from(database))
+        }
     }
 
     fn of_cluster(partition: PartitionId) -> Group {
@@ -152,17 +166,27 @@ impl Group {
     }
 
     pub(super) fn all(partition_count: u16) -> impl Iterator<Item = Group> {
-        (0..Group::DATABASES + usize::from(partition_count)).map(Group)
+        let partitions = (0..partition_count).map(PartitionId).map(Group::of_cluster);
+        DatabaseCount::MAX
+            .all()
+            .map(Group::of_database)
+            .chain(partitions)
     }
 
     pub(super) fn all_in(partition: PartitionId, count: u16) -> impl Iterator<Item = Group> {
-        let databases = (0..Group::DATABASES).map(Group);
-        let here = databases.filter(move |group| group.partition(count) == partition);
+        let here = databases_in(partition, count).map(Group::of_database);
         here.chain([Group::of_cluster(partition)])
     }
 
     pub(super) fn database(self) -> Option<u8> {
-        (self.0 < Group::DATABASES).then_some(self.0 as u8)
+        let base = (self.0 < Group::DATABASES).then_some(self.0 as u8);
+        base.or_else(|| self.other_database())
+    }
+
+    /// Its database, unless that is a base database.
+    fn other_database(self) -> Option<u8> {
+        let database = u8::try_from(self.0.checked_sub(Group::OTHERS)?).ok()?;
+        (database >= BASE_DATABASES).then_some(database)
     }
 
     pub(super) fn partition(self, partition_count: u16) -> PartitionId {
@@ -329,20 +353,37 @@ impl Default for Tally {
     }
 }
 
-/// A tally for each group. Those beyond its length are empty.
+/// A tally for each group. Those that it lacks are empty.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tallies(Vec<Tally>);
+pub(super) struct Tallies {
+    /// Those of the base databases and the partitions.
+    first: Vec<Tally>,
+    other_databases: BTreeMap<u8, Tally>,
+}
 
 impl Tallies {
     pub(super) fn get(&self, group: Group) -> Tally {
-        self.0.get(group.0).copied().unwrap_or_default()
+        let tally = match group.other_database() {
+            Some(database) => self.other_databases.get(&database),
+            None => self.first.get(group.0),
+        };
+        tally.copied().unwrap_or_default()
     }
 
     pub(super) fn get_mut(&mut self, group: Group) -> &mut Tally {
-        if self.0.len() <= group.0 {
-            self.0.resize(group.0 + 1, Tally::default());
+        if let Some(database) = group.other_database() {
+            return self.other_databases.entry(database).or_default();
         }
-        &mut self.0[group.0]
+        if self.first.len() <= group.0 {
+            self.first.resize(group.0 + 1, Tally::default());
+        }
+        &mut self.first[group.0]
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (Group, Tally)> + Clone {
+        let first = (0..).map(Group).zip(self.first.iter().copied());
+        let others = self.other_databases.iter();
+        first.chain(others.map(|(database, tally)| (Group::of_database(*database), *tally)))
     }
 
     pub(super) fn doubt(&mut self, group: Group) {
@@ -363,17 +404,16 @@ impl Tallies {
     }
 
     pub(super) fn merge(&mut self, other: &Tallies) {
-        for (number, tally) in other.0.iter().enumerate() {
-            self.get_mut(Group(number)).merge(*tally);
+        for (group, tally) in other.iter() {
+            self.get_mut(group).merge(tally);
         }
     }
 
     pub(super) fn put(&self, out: &mut Vec<u8>) {
-        let numbered = (0u16..).zip(self.0.iter().copied());
-        let used = numbered.filter(|(_, tally)| *tally != Tally::default());
+        let used = self.iter().filter(|(_, tally)| *tally != Tally::default());
         out.put_u16_le(used.clone().count() as u16);
-        for (number, mut tally) in used {
-            out.put_u16_le(number);
+        for (group, mut tally) in used {
+            out.put_u16_le(group.0 as u16);
             out.put_u8(tally.is_in_doubt.into());
             tally.numbers().for_each(|number| out.put_u64_le(*number));
         }
@@ -383,7 +423,8 @@ impl Tallies {
         let mut tallies = Tallies::default();
         for _ in 0..bytes.try_get_u16_le().ok()? {
             let number = usize::from(bytes.try_get_u16_le().ok()?);
-            if number >= Group::DATABASES + usize::from(partition_count) {
+            let is_database = Group(number).database().is_some();
+            if !is_database && number >= Group::DATABASES + usize::from(partition_count) {
                 return None;
             }
             let tally = tallies.get_mut(Group(number));

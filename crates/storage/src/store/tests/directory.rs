@@ -68,7 +68,6 @@ impl Directory {
             engines: &self.engines(),
             options: Bench::new().options,
             reserve: Reserve::default(),
-            sequences: Vec::new(),
             is_cancelled: &|| false,
         };
         salvage.finish().unwrap();

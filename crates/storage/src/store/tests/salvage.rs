@@ -3,6 +3,7 @@
 
 use mds_disk::RealDisk;
 use mds_disk::frame::FILE_HEADER_BYTES;
+use mds_types::database::{DatabaseCount, slot_of_database};
 use mds_types::sweep;
 
 use super::compression::{flush_compressed, forms};
@@ -17,8 +18,10 @@ const ORDER: Order = Order {
     grant: 7,
     closed: Epoch(1),
     ring: mds_types::TopologyVersion(3),
+    databases: DatabaseCount::MAX,
 };
-const SLOT: u16 = 5;
+/// The last one that the order names.
+const DATABASE: u8 = 255;
 
 fn keys(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|number| format!("key-{number:04}"))
@@ -45,7 +48,6 @@ fn finish(
         engines,
         options: options.clone(),
         reserve: Reserve::default(),
-        sequences: vec![SLOT],
         is_cancelled: &|| false,
     };
     salvage.finish()
@@ -126,7 +128,7 @@ fn a_damaged_block_costs_its_partition_and_no_other() {
         assert_eq!(store.reader().damaged_partitions(), None);
         assert_eq!(held(store).len(), 3);
         assert!(!held(store).contains(&partition_of(b"key-0003", 4)));
-        assert!(!store.acceptor(SLOT).is_forgotten());
+        assert!(!store.acceptor(slot_of_database(DATABASE)).is_forgotten());
     }
     assert_eq!(unmarked_losses(), 0);
 }
@@ -140,7 +142,7 @@ fn a_damaged_wal_or_ledger_costs_all_partitions_and_the_old_files_are_kept() {
         let ledger = store.reader().ledger();
         assert_eq!(held(&store), []);
         assert_eq!((ledger.closed, ledger.acked), (ORDER.closed, ORDER.ring));
-        assert!(store.acceptor(SLOT).is_forgotten());
+        assert!(store.acceptor(slot_of_database(DATABASE)).is_forgotten());
         assert_eq!(store.reader().get(b"key-0001").unwrap(), None);
         for kept in ["epochs".to_owned(), segment_path(2)] {
             assert!(bench.disk.read(&format!("damaged-7/{kept}")).is_ok());
@@ -334,7 +336,6 @@ fn a_salvage_ends_although_it_is_stopped_after_each_page() {
                 engines: &bench.engine,
                 options: bench.options.clone(),
                 reserve: Reserve::default(),
-                sequences: vec![SLOT],
                 is_cancelled: &|| bench.engine.copy().disk_bytes() > before,
             };
             salvage.finish().is_ok()

@@ -3,7 +3,7 @@
 use mds_disk::datadir::UNCHECKED_COPIES;
 use mds_protocol::sequence::{Batch, Commits, Header};
 use mds_types::TopologyVersion;
-use mds_types::database::{key_in, slot_of_database};
+use mds_types::database::{DatabaseCount, key_in, slot_of_database};
 
 use super::*;
 use crate::keys::{Keyspace, engine_key};
@@ -46,7 +46,7 @@ fn restart(bench: &Bench, store: Store) -> Store {
 }
 
 fn is_consistent(store: &Store) -> bool {
-    let databases = store.reader().databases();
+    let databases = store.reader().databases(DatabaseCount::BASE);
     databases.iter().all(|database| database.is_consistent)
 }
 
@@ -107,5 +107,5 @@ fn a_replica_that_has_met_damage_names_the_databases_that_it_holds() {
     bench.engine.damage(&place);
     assert!(store.reader().get(key).is_err());
     assert!(!is_consistent(&store));
-    assert_eq!(store.reader().databases().len(), 1);
+    assert_eq!(store.reader().databases(DatabaseCount::BASE).len(), 1);
 }

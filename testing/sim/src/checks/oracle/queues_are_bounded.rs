@@ -15,7 +15,7 @@ use mds_node::{
     STORE_BACKLOG_MAX,
 };
 use mds_storage::store::{Ledger, PartitionState};
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::BASE_DATABASES;
 use mds_types::limits::KEY_BYTES_MAX;
 
 use super::Broken;
@@ -96,7 +96,7 @@ pub(crate) fn check(node: usize, stats: &CoreStats, ledger: Option<&Ledger>) -> 
     // A reply that is short passes a full link until it is twice as full.
     let link_bytes_max = 2 * LINK_BACKLOG_BYTES_MAX as u64;
     // A replica may also be asking for one empty batch of each database.
-    let operations_max = pending_max + u64::from(DATABASE_COUNT);
+    let operations_max = pending_max + u64::from(BASE_DATABASES);
     let partitions = ledger.into_iter().flat_map(Ledger::partitions);
     let copies =
         partitions.filter(|(_, entry)| matches!(entry.state, PartitionState::Streaming { .. }));

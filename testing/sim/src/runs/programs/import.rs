@@ -22,7 +22,7 @@ use mds_transfer::wire::{Change, State};
 use mds_transfer::{
     Cluster, Error, Importer, Keyspace, Mapping, Page, Plan, Result, Rules, Session, Stage, wire,
 };
-use mds_types::database::{DATABASE_COUNT, client_key, key_in};
+use mds_types::database::{DatabaseCount, client_key, key_in};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Epoch, PartitionId, Record, RequestId};
 
@@ -316,7 +316,7 @@ impl Import<'_> {
 fn load_of(load: &wire::Load) -> Load {
     Load {
         id: load.id,
-        databases: load.databases.iter().fold(0, |all, it| all | 1 << it),
+        databases: load.databases.iter().copied().collect(),
         has_cluster_keys: load.cluster_keys,
         note: load.note.clone(),
     }
@@ -331,9 +331,7 @@ impl Cluster for Import<'_> {
         Ok(State {
             load: load.map(|load| wire::Load {
                 id: load.id,
-                databases: Vec::from_iter(
-                    (0..DATABASE_COUNT).filter(|it| load.includes(Some(*it))),
-                ),
+                databases: load.databases.iter().collect(),
                 cluster_keys: load.has_cluster_keys,
                 note: load.note,
             }),
@@ -345,6 +343,7 @@ impl Cluster for Import<'_> {
             has_prefixes: true,
             has_flush: true,
             has_handover: true,
+            databases: DatabaseCount::BASE,
         })
     }
 

@@ -54,7 +54,6 @@ pub(super) fn cut_of(outcome: SnapshotOutcome) -> Result<Cut> {
             flushes: token.flushes().collect(),
         }),
     };
-    let databases = 0..mds_types::database::DATABASE_COUNT;
     let prefixes = cut.loading_prefixes.iter();
     Ok(Cut {
         id: cut.id.to_string(),
@@ -62,9 +61,8 @@ pub(super) fn cut_of(outcome: SnapshotOutcome) -> Result<Cut> {
         flush_records: cut.flush_records.clone(),
         partitions: cut.partitions.iter().enumerate().map(part).collect(),
         missing: Vec::new(),
-        loading_databases: databases
-            .filter(|database| cut.loading.includes(Some(*database)))
-            .collect(),
+        databases: cut.databases,
+        loading_databases: cut.loading.databases().iter().collect(),
         loading_cluster_keys: cut.loading.includes(None),
         loading_prefixes: prefixes.map(|prefix| Text(prefix.clone().into())).collect(),
     })

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use mds_exec::{Program, Transaction};
 use mds_node::api::Op;
-use mds_types::database::{DATABASE_COUNT, key_in};
+use mds_types::database::{BASE_DATABASES, key_in};
 
 use super::Link;
 use crate::checks::keys::STRAY_PREFIX;
@@ -22,7 +22,7 @@ use crate::world::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic, around};
 const OBSERVER: usize = 0;
 
 /// No workload uses it.
-pub(super) const DATABASE: u8 = DATABASE_COUNT - 1;
+pub(super) const DATABASE: u8 = BASE_DATABASES - 1;
 
 const KEYS: usize = 8;
 const FLUSH_ONE_IN: u64 = 3;

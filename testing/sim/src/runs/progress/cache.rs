@@ -2,7 +2,7 @@
 //! its limit, and at least as many keys as Redis would keep in that much memory.
 
 use mds_cluster::{AdminRequest, RingRequest};
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::BASE_DATABASES;
 use mds_types::{EvictionPolicy, RequestId};
 
 use super::contents::live_keys;
@@ -38,7 +38,7 @@ pub(super) fn entry(cache: Cache, number: u64) -> (String, String) {
 /// Sets the limit, and waits until all nodes know it.
 pub(super) fn set_limit(world: &mut World, cache: Cache) {
     let databases = match cache.is_large {
-        true => 0..DATABASE_COUNT,
+        true => 0..BASE_DATABASES,
         false => DATABASE..DATABASE + 1,
     };
     for database in databases {

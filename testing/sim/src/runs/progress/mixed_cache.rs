@@ -63,7 +63,7 @@ fn write(world: &mut World, names: &[String], value_bytes: usize) {
 /// The machines that hold the cache, in the order of the ring.
 fn replicas(world: &World) -> Vec<usize> {
     let holders = world.processes().next();
-    let holders = holders.map_or_else(Vec::new, |process| process.holders(&prefix(DATABASE)));
+    let holders = holders.map_or_else(Vec::new, |process| process.holders(prefix(DATABASE)));
     let machine_of = |id| world.machines.iter().position(|other| other.id == Some(id));
     holders.into_iter().filter_map(machine_of).collect()
 }

@@ -6,7 +6,7 @@ use mds_cluster::{
     AdminError, AdminReply, AdminRequest, MemberStage, MemberState, Quorums, RingChange,
     RingRequest,
 };
-use mds_types::database::{DATABASE_COUNT, prefix};
+use mds_types::database::{BASE_DATABASES, DatabaseCount, prefix};
 use mds_types::{NodeId, Replication, RequestId, RingStage};
 
 use super::disaster::{Disaster, Kept, replica_machines};
@@ -45,8 +45,8 @@ pub(super) fn recover(world: &mut World, disaster: &Disaster, random: &mut Rando
         return;
     };
     world.writers.inconsistent = inconsistent_databases(world);
-    for database in 0..DATABASE_COUNT {
-        let kept = disaster.kept_of_commands(&prefix(database));
+    for database in 0..BASE_DATABASES {
+        let kept = disaster.kept_of_commands(prefix(database));
         let is_named = world.writers.inconsistent.contains(&database);
         if kept == Kept::Nothing || kept == Kept::Old && is_named {
             world.env.watch.prefixes.give_up(database);
@@ -110,7 +110,7 @@ fn inconsistent_databases(world: &World) -> Vec<u8> {
     let report = |process: &Process| process.report(&world.env);
     let reports: Vec<_> = world.processes().map(report).collect();
     let survivors: Vec<_> = reports.iter().map(Some).collect();
-    let outlooks = mds_health::databases_after_loss(&survivors).into_iter();
+    let outlooks = mds_health::databases_after_loss(&survivors, DatabaseCount::BASE).into_iter();
     let inconsistent = outlooks.filter(|outlook| !outlook.consistent);
     inconsistent.map(|outlook| outlook.database).collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_types::database::{DATABASE_COUNT, key_in};
+use mds_types::database::{BASE_DATABASES, key_in};
 use mds_types::quorums::check_region_name;
 use mds_types::{ClusterConfig, Quorum, Quorums, Replication};
 use percent_encoding::percent_decode_str;
@@ -161,7 +161,7 @@ impl Play {
                     _ => return Err(wrong("it must be yes or no".to_owned())),
                 }
             }
-            "db" => self.database = Some(number(u64::from(DATABASE_COUNT) - 1)? as u8),
+            "db" => self.database = Some(number(u64::from(BASE_DATABASES) - 1)? as u8),
             "link" => self.conditions.link = Some(distribution(value).map_err(wrong)?),
             "disk" => self.conditions.disk = Some(distribution(value).map_err(wrong)?),
             "loss" => self.conditions.loss_ppm = fraction(value, LOSS_MAX).map_err(wrong)?,

@@ -477,7 +477,7 @@ impl Process {
 
     /// Whether the node is the sequencer of a database.
     pub(crate) fn is_sequencer_of(&self, database: u8) -> bool {
-        self.data.core.stats().sequenced_mask & (1 << database) != 0
+        self.data.core.stats().sequenced.contains(database)
     }
 
     /// Who the node is in its cluster.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use mds_node::store_io::StoreBatch;
 use mds_storage::store::StoreReader;
-use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
+use mds_types::database::{BASE_DATABASES, DatabaseCount, database_of, slot_of_database};
 
 use crate::world::env::Env;
 
@@ -33,9 +33,9 @@ pub(super) fn check(node: usize, reader: &StoreReader, touched: &BTreeSet<Bytes>
     {
         return;
     }
-    let states = reader.databases();
+    let states = reader.databases(DatabaseCount::BASE);
     let acceptors = reader.acceptors();
-    for database in 0..DATABASE_COUNT {
+    for database in 0..BASE_DATABASES {
         let state = states.iter().find(|state| state.database == database);
         let acceptor = acceptors.get(&slot_of_database(database));
         let Some(acceptor) = acceptor.filter(|_| state.is_some_and(|state| state.is_consistent))
@@ -63,7 +63,7 @@ pub(super) fn check_opened(
     keys: &BTreeSet<Bytes>,
     env: &mut Env,
 ) {
-    for database in 0..DATABASE_COUNT {
+    for database in 0..BASE_DATABASES {
         env.watch.prefixes.forget(node, database);
     }
     check(node, reader, keys, env);

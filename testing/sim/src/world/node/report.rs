@@ -29,7 +29,7 @@ pub(super) fn report(
         hints: core.hints_pending(),
         raft_overdue: core.raft_progress.overdue(),
         ledger: ledger.as_deref(),
-        databases: reader.map(StoreReader::databases),
+        databases: reader.map(|reader| reader.databases(view.databases)),
         epoch_times,
         now_ms: now.wall_us / 1_000,
     };

@@ -12,7 +12,6 @@ use mds_storage::engine::MemoryEngine;
 use mds_storage::space::Reserve;
 use mds_storage::store::salvage::{self, Engines, Salvage};
 use mds_storage::{Engine, EngineError, StoreOptions};
-use mds_types::database::{DATABASE_COUNT, slot_of_database};
 
 use super::engine::EngineOnDisk;
 use super::{Machine, Process};
@@ -111,7 +110,6 @@ impl Machine {
             engines: &EnginesOnDisk(&self.engine, &self.disk),
             options,
             reserve: Reserve::default(),
-            sequences: (0..DATABASE_COUNT).map(slot_of_database).collect(),
             is_cancelled: &|| false,
         };
         let is_pending = salvage::is_pending(&self.disk).unwrap_or(false);

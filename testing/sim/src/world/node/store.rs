@@ -24,7 +24,7 @@ use mds_storage::store::{
     Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreError, StoreOptions,
     StoreReader,
 };
-use mds_types::database::{database_of, prefix, slot_of_database};
+use mds_types::database::{DatabaseCount, database_of, prefix, slot_of_database};
 use mds_types::slot::partition_of;
 use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 
@@ -692,13 +692,13 @@ impl Process {
     /// if it has a gap, or cannot be read.
     pub(crate) fn database_state(&self, database: u8) -> Option<Vec<Record>> {
         let reader = &self.store.as_ref()?.reader;
-        let states = reader.databases();
+        let states = reader.databases(DatabaseCount::BASE);
         states
             .iter()
             .find(|state| state.database == database && state.is_consistent)?;
         let acceptors = reader.acceptors();
         let acceptor = acceptors.get(&slot_of_database(database))?;
-        let mut records = self.held(reader.partition_of(&prefix(database)))?.records;
+        let mut records = self.held(reader.partition_of(prefix(database)))?.records;
         if let Some(pending) = acceptor.pending() {
             records.retain(|record| pending.get(&record.key).is_none());
             records.extend(pending.writes().iter().cloned());

@@ -90,10 +90,10 @@ fn expired_before_first_batch(
     known: &Known,
 ) -> Result<u64, StoreError> {
     let prefix = prefix(database);
-    let partition = store.partition_of(&prefix);
+    let partition = store.partition_of(prefix);
     let until_ms = expired_before_ms(known.legacy_stamp);
     let is_meant = |record: &&Record| {
-        record.key.starts_with(&prefix)
+        record.key.starts_with(prefix)
             && !unmerged.contains_key(&record.key)
             && is_in_totals(record, known)
             && has_expired_before(known.legacy_stamp, record)

@@ -94,7 +94,7 @@ fn verify_replicas(world: &mut World, database: u8) {
         while world.env.violations.is_empty()
             && let Some(process) = &world.machines[node].process
             && process
-                .holders(&prefix(database))
+                .holders(prefix(database))
                 .contains(&process.node_id())
         {
             let state = match verify_replica(world, node, database) {
