@@ -143,7 +143,7 @@ impl Chain {
     /// Takes the time that the backup has reached, as the cluster has noted it.
     pub fn set_noted(&mut self, noted_ms: u64) {
         // A later time is from before the clock was set back, and the next report lowers it.
-        if noted_ms <= self.stored_ms {
+        if (1..=self.stored_ms).contains(&noted_ms) {
             self.noted_ms = noted_ms;
         }
     }
@@ -198,6 +198,8 @@ impl Chain {
         self.check_takeover(repository)?;
         let is_closing = !outline.gaps.is_empty() && !self.has_closed_keys();
         self.check_location(repository, is_closing, writer.is_empty())?;
+        // If the clock has gone back, the next report lowers the cluster's note. This comes first.
+        self.noted_ms = self.noted_ms.min(cut.at_ms);
         let newest = self.path.last();
         let has_same_head = newest.is_some_and(|newest| {
             newest.users == source.users
@@ -207,6 +209,7 @@ impl Chain {
                 && newest.outline.gaps == outline.gaps
                 && newest.outline.closed_prefixes == outline.closed_prefixes
                 && newest.outline.flushes == outline.flushes
+                && newest.noted_ms <= cut.at_ms
                 // The first note of this chain tells the cluster from all earlier copies.
                 && newest.noted_ms >= self.noted_ms.min(self.base.taken_at_ms())
         });

@@ -569,6 +569,10 @@ impl Run<'_> {
         if self.manifest.is_continuous() {
             let instant_ms = self.manifest.instant_ms();
             self.manifest.ancestry.begin_chain(instant_ms);
+            // A cluster without a note always takes over, and its first note is of this base.
+            if self.options.noted_ms == Some(0) {
+                self.manifest.ancestry.noted_ms = self.manifest.taken_at_ms();
+            }
         }
         self.lock.keep()?;
         self.lock.check()?;

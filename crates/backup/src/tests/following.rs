@@ -618,6 +618,35 @@ fn a_base_without_deltas_tells_a_cluster_from_its_copy() {
 }
 
 #[test]
+fn a_copy_is_refused_at_once_after_the_cluster_has_forgotten_its_backup() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let copied_ms = tracker.noted_step(&mut tracker.take_over(0).unwrap());
+    store.pause(1_000);
+    let chain = tracker.take_over(0).unwrap();
+    let refused = tracker.take_over(copied_ms);
+    assert!(matches!(refused, Err(Error::Occupied(_))));
+    tracker.take_over(chain.stored_ms()).unwrap();
+}
+
+#[test]
+fn a_cluster_is_no_copy_of_itself_after_its_clock_has_gone_back() {
+    let cluster = strings(3);
+    let store = Memory::default();
+    let tracker = Tracker::of(&cluster, &store);
+    let mut chain = tracker.take_over(0).unwrap();
+    let noted_ms = tracker.step(&mut chain, None).unwrap();
+    chain.set_noted(noted_ms);
+    chain.prepare_end();
+    tracker.step(&mut chain, None).unwrap();
+    tracker.behind_ms.set(store.now_ms() - noted_ms + 1_100);
+    tracker.step(&mut chain, None).unwrap();
+    assert_eq!(chain.stored_ms(), noted_ms - 100);
+    tracker.take_over(chain.stored_ms()).unwrap();
+}
+
+#[test]
 fn a_copy_of_a_cluster_does_not_continue_a_backup_that_has_gone_on_without_it() {
     let cluster = strings(3);
     let store = Memory::default();
