@@ -53,6 +53,11 @@ pub(crate) fn latest(declarations: &Declarations, option: &str) -> Option<u64> {
     declarations.latest(xxh3_64(option.as_bytes()))
 }
 
+/// The revision of that value.
+pub(crate) fn latest_revision(declarations: &Declarations, option: &str) -> Option<u64> {
+    declarations.revision_of(declaration(option, latest(declarations, option)?))
+}
+
 fn declaration(option: &str, value: u64) -> Declaration {
     Declaration {
         option: xxh3_64(option.as_bytes()),
@@ -92,9 +97,8 @@ impl Record {
     /// Whether another node has given this option another value since that start.
     fn is_outdated(&self, option: &str, declarations: &Declarations) -> bool {
         let own = self.position_of(option, declarations).value;
-        let other = latest(declarations, option).filter(|value| *value != own);
-        let revision = other.and_then(|value| declarations.revision_of(declaration(option, value)));
-        revision > Some(self.revision)
+        latest(declarations, option) != Some(own)
+            && latest_revision(declarations, option) > Some(self.revision)
     }
 }
 
@@ -190,6 +194,12 @@ impl OwnOptions {
         Some(position.map_or(LEFT_OUT, |position| position.value))
     }
 
+    /// Whether another node has given this option another value since the last start.
+    pub(crate) fn is_outdated(&self, option: &str, view: &ClusterView) -> bool {
+        let last = self.last.as_ref();
+        last.is_some_and(|last| last.is_outdated(option, &view.declarations))
+    }
+
     /// Places the options in the order of a cluster that has acknowledged this start.
     pub(crate) fn compare(&self, view: &ClusterView) -> History {
         let mut record = self.last.clone().unwrap_or_else(|| Record {
@@ -262,7 +272,7 @@ pub(crate) struct History {
     file: &'static str,
     record: Record,
     changes: BTreeMap<String, Change>,
-    /// Further values for the cluster to remember.
+    /// Further values that the cluster has yet to remember.
     remarks: Vec<Declaration>,
     /// The users that agree with the options, for the cluster to remember.
     pub(crate) in_force: Vec<InForce>,
@@ -289,9 +299,19 @@ impl History {
         self.changes.remove(option);
     }
 
-    /// Makes a value the [`latest`] of this name, together with the options.
-    pub(crate) fn remark(&mut self, name: &str, value: u64) {
-        self.remarks.push(declaration(name, value));
+    /// Makes these values the [`latest`] of their names, before the options. That happens now, if
+    /// the cluster's level allows it.
+    pub(crate) async fn remark(&mut self, values: BTreeMap<String, u64>, handle: &NodeHandle) {
+        let values = values.iter().map(|(name, value)| declaration(name, *value));
+        self.remarks.extend(values);
+        if handle.view().level < levels::SAFE_DEFAULTS {
+            return;
+        }
+        let mut handle = handle.clone();
+        let declared = declare(self.remarks.clone(), Vec::new(), &mut handle);
+        if timeout(RECORD_PATIENCE, declared).await == Ok(Some(())) {
+            self.remarks.clear();
+        }
     }
 
     /// The edits, and the values that the cluster has no record of.
@@ -301,7 +321,7 @@ impl History {
             let is_first = value != LEFT_OUT && latest(declarations, option).is_none();
             (change == Change::Edit || is_first).then(|| declaration(option, value))
         });
-        declared.chain(self.remarks.iter().copied()).collect()
+        self.remarks.iter().copied().chain(declared).collect()
     }
 
     fn take_revisions(&mut self, declarations: &Declarations) {

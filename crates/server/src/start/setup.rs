@@ -128,6 +128,8 @@ impl ClusterSetup {
             cluster_settings::use_old_record(events, &mut history, &view);
         }
 
+        users::link_options_of_default(own, &mut history, &view);
+
         let limits = self.limits();
         let change = history.change(limits::OPTION);
         let is_first = own.is_new && change == Change::First && is_on_first_ring(&view);
@@ -145,8 +147,11 @@ impl ClusterSetup {
         if !is_alone {
             conflicts.extend(self.unsettled(&history, handle).await);
             if self.has_file && own.is_new {
-                let missing = self.missing_users(&view).into_iter();
-                let options = missing.chain(self.unknown_users(&view));
+                let mut options = self.missing_users(&view);
+                if !is_on_first_ring(&view) {
+                    options.extend(self.unknown_users(&view));
+                }
+                let options = options.into_iter();
                 conflicts.extend(options.map(|option| (option, UNSETTLED.to_owned())));
             }
         }

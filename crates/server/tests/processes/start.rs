@@ -295,10 +295,14 @@ fn fresh(root: &Path, node: u16) -> Node {
 
 /// The same node, restarted with the settings of a cluster that `init` forms.
 fn configured(root: &Path, node: u16, seeds: &str) -> Node {
+    configured_with(root, node, seeds, &[])
+}
+
+fn configured_with(root: &Path, node: u16, seeds: &str, more: &[&str]) -> Node {
     let [resp, http, peer] = [7101, 8101, 9101].map(|port| address(node, port));
     let listen = ["--resp-listen", &resp, "--http-listen", &http];
     let peers = ["--peer-listen", &peer, "--seeds", seeds];
-    Node::installed(root, node, &[listen, peers].concat())
+    Node::installed(root, node, &[&listen, &peers, more].concat())
 }
 
 fn ask(node: u16, words: &[&str]) -> (i32, String) {
@@ -314,6 +318,22 @@ fn nodes_that_were_installed_and_then_given_seeds_are_formed_by_init() {
     let running = nodes.map(|node| configured(root, node, &seeds));
     let (code, said) = ask(10, &["init", "--nodes", "3", "--wait-s", "60"]);
     assert!(said.contains("N=3"), "{code} {}", running[0].logged());
+}
+
+#[test]
+fn the_nodes_that_init_forms_apply_their_users_below_level_16() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    fs::write(root.join("users.acl"), "user app on").unwrap();
+    let nodes = [13, 14];
+    let seeds = nodes.map(|node| address(node, 9101)).join(",");
+    let more = ["--aclfile", "users.acl", "--feature-level-max", "15"];
+    let _running = nodes.map(|node| configured_with(root, node, &seeds, &more));
+    let (code, said) = ask(13, &["init", "--nodes", "2", "--wait-s", "60"]);
+    assert_eq!(code, 0, "{said}");
+    for node in nodes {
+        eventually(|| ask(node, &["user", "list"]).1.contains("app"));
+    }
 }
 
 #[test]

@@ -8,6 +8,8 @@
 //!    can lower a size. It may always evict less.
 //! 3. Leaving the options out removes the limits that they have set. The cluster remembers which
 //!    databases had none then.
+//! 4. It learns that before an edit changes the first limit. So a node that starts meanwhile does
+//!    not take a half-applied edit for the work of commands.
 
 use std::collections::BTreeMap;
 
@@ -109,7 +111,9 @@ fn exempt_name(database: u8) -> String {
 
 /// The databases that a command has exempted from eviction, while options set `replaced`.
 fn exempt_databases(replaced: Limit, view: &ClusterView) -> DatabaseSet {
-    if replaced.is_none() && is_in_force(None, view) {
+    let revision_of = |name| option_history::latest_revision(&view.declarations, name);
+    let is_edit_in_progress = revision_of(EXEMPT) > revision_of(OPTION);
+    if is_edit_in_progress || replaced.is_none() && is_in_force(None, view) {
         let was_exempt = |database: &u8| {
             let bits = option_history::latest(&view.declarations, &exempt_name(*database));
             bits.unwrap_or(0) >> (database % 64) & 1 == 1
@@ -137,7 +141,7 @@ pub(super) struct Plan {
     overruled: Vec<u8>,
     /// Whether the options are neither known, nor an edit, nor in force.
     is_unsettled: bool,
-    /// If eviction ends: the [`exempt_databases`].
+    /// If an edit changes limits, or ends eviction: the [`exempt_databases`].
     exempt: Option<DatabaseSet>,
 }
 
@@ -234,6 +238,7 @@ impl Plan {
                 plan.overruled.push(database);
             }
         }
+        plan.exempt = (!plan.changes.is_empty()).then_some(exempt);
         plan
     }
 
@@ -256,6 +261,10 @@ impl Plan {
         history: &mut History,
         handle: &NodeHandle,
     ) -> Result<Option<&'static str>, String> {
+        if let Some(exempt) = self.exempt {
+            let remarks = exempt_remarks(exempt, handle.view().databases);
+            history.remark(remarks, handle).await;
+        }
         for (database, limit) in self.changes {
             let errand = Errand::SetBound {
                 database,
@@ -263,11 +272,6 @@ impl Plan {
                 policy: limit.map(|(_, policy)| policy),
             };
             change(handle, &format!("limit database {database}"), errand).await?;
-        }
-        if let Some(exempt) = self.exempt {
-            for (name, bits) in exempt_remarks(exempt, handle.view().databases) {
-                history.remark(&name, bits);
-            }
         }
         let Some(limits) = limits else {
             return Ok(None);
@@ -405,6 +409,23 @@ mod tests {
         remember(&ended, &mut view);
         let resumed = edit(None, limits, &view);
         assert_eq!((resumed.changes.len(), resumed.overruled), (14, vec![3, 4]));
+    }
+
+    #[test]
+    fn a_half_applied_edit_exempts_no_database() {
+        let limits = Some(all_keys(Some(100)));
+        let mut view = cache(3);
+        view.bounds.remove(&3);
+        let first = edit(limits, None, &view);
+        remember(&first, &mut view);
+        view.bounds.retain(|database, _| *database > 9);
+        assert_eq!(edit(limits, None, &view).exempt, first.exempt);
+
+        let mut view = cluster(3);
+        remember(&edit(None, limits, &view), &mut view);
+        view.bounds = (0..10).map(|database| (database, 100)).collect();
+        let second = edit(None, limits, &view);
+        assert_eq!((second.changes.len(), second.conflict()), (6, None));
     }
 
     #[test]

@@ -61,6 +61,17 @@ fn is_changed_by_command(option: &str, view: &ClusterView) -> bool {
     !UserPart::ALL.into_iter().all(is_configured)
 }
 
+/// `requirepass` and `user default` set the same password. So an edit of one may be outdated if
+/// another node has changed the other.
+pub(super) fn link_options_of_default(own: &OwnOptions, history: &mut History, view: &ClusterView) {
+    let line = user_option(DEFAULT);
+    for (option, other) in [(PASSWORD, &*line), (&line, PASSWORD)] {
+        if history.change(option) == Change::Edit && own.is_outdated(other, view) {
+            history.set_change(option, Change::Unsettled);
+        }
+    }
+}
+
 /// What this node is the first to ask of the cluster.
 #[derive(Default)]
 struct Edits {
