@@ -56,7 +56,7 @@ fn a_killed_and_wiped_node_comes_back_by_itself_under_load() {
     let former = id(&lab, 2);
 
     load.set_up(2, false);
-    lab.act("wipe-node", 2);
+    load.during_kill(|| lab.act("wipe-node", 2));
     lab.act("start-node", 2);
     assert_ne!(id(&lab, 2), former, "an empty directory is another node");
     lab.wait_standing(2, "active");
@@ -94,7 +94,7 @@ fn a_node_that_stays_away_is_taken_off_the_ring_by_itself_and_told_so_when_it_re
     load.wait_for(300);
 
     // The load goes through the other three.
-    lab.act("kill-node", 4);
+    load.during_kill(|| lab.act("kill-node", 4));
     let rest = ids(&lab, 1..=3);
     lab.wait_until("the node that is away is off the ring", || {
         settled_ring(&lab, 1).as_ref() == Some(&rest)

@@ -125,19 +125,28 @@ impl Load {
         self.up.lock().unwrap()[node - 1] = is_up;
     }
 
-    /// Kills `node` and starts it again under the load. Returns how many writes through the other
-    /// nodes ended with an unknown outcome meanwhile. Any other error is a failure.
+    /// Runs steps that kill one node. Returns how many writes through the other nodes ended with an
+    /// unknown outcome meanwhile: after a slow sync, each writer may have one forwarded to it. Any
+    /// other error is a failure.
+    pub(crate) fn during_kill(&self, steps: impl FnOnce()) -> u64 {
+        self.kill.is_running.store(true, Ordering::SeqCst);
+        steps();
+        self.wait_for(300);
+        self.kill.is_running.store(false, Ordering::SeqCst);
+        let unknown_outcomes = self.kill.unknown_outcomes.swap(0, Ordering::SeqCst);
+        assert!(unknown_outcomes <= self.threads.len() as u64);
+        unknown_outcomes
+    }
+
+    /// Kills `node` and starts it again under the load. Returns as [`Load::during_kill`] does.
     pub(crate) fn kill_and_restart(&self, lab: &Lab, node: usize) -> u64 {
         self.set_up(node, false);
-        self.kill.is_running.store(true, Ordering::SeqCst);
-        lab.act("kill-node", node);
-        self.wait_for(300);
+        let unknown_outcomes = self.during_kill(|| lab.act("kill-node", node));
         lab.act("start-node", node);
         lab.wait_ready(node);
-        self.kill.is_running.store(false, Ordering::SeqCst);
         self.set_up(node, true);
         self.wait_for(300);
-        self.kill.unknown_outcomes.swap(0, Ordering::SeqCst)
+        unknown_outcomes
     }
 
     pub(crate) fn acked_count(&self) -> usize {
