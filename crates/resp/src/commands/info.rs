@@ -80,13 +80,7 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
     let keyspace = call.shared.keyspaces.of(space);
     match call.view.config.as_ref() {
         Some(config) if keyspace.is_due(call.now) => {
-            let census = Census::new(
-                space,
-                config.partition_count,
-                call.view.databases,
-                text,
-                keyspace.clone(),
-            );
+            let census = Census::new(space, config, call.view.databases, text, keyspace.clone());
             Ok(Action::run(Job::Census(Box::new(census))))
         }
         _ => reply(with_keyspace(text, keyspace)),

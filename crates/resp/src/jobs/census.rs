@@ -1,15 +1,17 @@
 //! `INFO`: its client waits for a moment while keys are counted. The count goes on without it.
 //!
 //! One replica counts, which may be a batch behind. So the sequencers then give the exact number
-//! of keys for the client's database, and for each other that has any.
+//! of keys for the client's database, and for each other that has any. That replica may also have
+//! missed all writes of a database, so a quorum is asked for a record of each that seems empty.
 
 use std::collections::BTreeMap;
 
 use mds_commands::Reply;
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_types::database::DatabaseCount;
+use mds_types::database::{DatabaseCount, before_keys};
+use mds_types::{ClusterConfig, PartitionId};
 
-use super::walk::{Walk, WalkKind};
+use super::walk::{Walk, WalkKind, shows_no_record};
 use crate::commands::with_keyspace;
 use crate::connection::space::Space;
 use crate::stats::key_counts::{Keyspace, Keyspaces, is_overdue};
@@ -20,6 +22,7 @@ pub(crate) struct Census {
     pub(super) space: Space,
     /// The client's database.
     selected: Option<u8>,
+    has_several_replicas: bool,
     walk: Walk,
     /// The requests of the walk that are in flight.
     walking: usize,
@@ -36,13 +39,13 @@ impl Census {
     /// `text`: what comes before the number of keys; `last`: what that was before.
     pub(crate) fn new(
         of_client: Space,
-        partitions: u16,
+        config: &ClusterConfig,
         databases: DatabaseCount,
         text: String,
         last: Keyspace,
     ) -> Census {
         let (space, kind, end) = match of_client {
-            Space::Cluster => (of_client, WalkKind::Size, partitions.into()),
+            Space::Cluster => (of_client, WalkKind::Size, config.partition_count.into()),
             _ => (
                 Space::EachDatabase,
                 WalkKind::DatabaseSizes,
@@ -52,6 +55,7 @@ impl Census {
         Census {
             space,
             selected: of_client.database(),
+            has_several_replicas: config.replicas > 1,
             walk: Walk::new(kind, 0, end),
             walking: 0,
             counted: None,
@@ -80,6 +84,10 @@ impl Census {
         wanted: &mut Vec<(u32, Op)>,
     ) {
         if self.walking == 0 {
+            let database = part as u8;
+            if matches!(result, Ok(Outcome::Page { .. })) && !shows_no_record(database, &result) {
+                wanted.push((part, Op::Size { database }));
+            }
             // Without a sequencer, the replica's number is the best that there is.
             if let Ok(Outcome::Updated {
                 reply: Reply::Integer(keys),
@@ -87,7 +95,7 @@ impl Census {
             }) = result
                 && let Some(counted) = &mut self.counted
             {
-                let census = counted.entry(part as u8).or_default();
+                let census = counted.entry(database).or_default();
                 census.keys = keys.unsigned_abs();
                 census.expiring = census.expiring.min(census.keys);
             }
@@ -98,12 +106,19 @@ impl Census {
         self.walking = self.walking + wanted.len() - before - 1;
         if self.walking == 0 {
             self.counted = self.walk.counted();
+            let Some(selected) = self.selected else {
+                return;
+            };
             for (&database, census) in self.counted.iter().flatten() {
-                if self
-                    .selected
-                    .is_some_and(|selected| selected == database || census.keys > 0)
-                {
+                if selected == database || census.keys > 0 {
                     wanted.push((database.into(), Op::Size { database }));
+                } else if self.has_several_replicas {
+                    let first_record = Op::Scan {
+                        partition: PartitionId(database.into()),
+                        after: Some(before_keys(database)),
+                        limit: 1,
+                    };
+                    wanted.push((database.into(), first_record));
                 }
             }
         }
@@ -131,5 +146,42 @@ impl Census {
 
     pub(super) fn finish(self) -> Reply {
         with_keyspace(self.text.unwrap_or_default(), &self.last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mds_types::database::key_in;
+
+    use super::*;
+
+    #[test]
+    fn a_database_that_the_counting_replica_has_missed_is_counted_by_its_sequencer() {
+        let mut census = Census::new(
+            Space::Database(0),
+            &ClusterConfig::default(),
+            DatabaseCount::BASE,
+            String::new(),
+            Keyspace::default(),
+        );
+        let mut wanted = Vec::new();
+        let mut sequenced = Vec::new();
+        census.start(&mut wanted);
+        while let Some((part, op)) = wanted.pop() {
+            let outcome = match op {
+                Op::Count { .. } => Outcome::Count(mds_types::Census::default()),
+                Op::Scan { partition, .. } => Outcome::Page {
+                    records: Vec::new(),
+                    next: (partition.0 == 5).then(|| key_in(5, b"k")),
+                },
+                Op::Size { database } => {
+                    sequenced.push(database);
+                    continue;
+                }
+                other => panic!("{other:?}"),
+            };
+            census.on_done(part, Ok(outcome), &mut wanted);
+        }
+        assert_eq!(sequenced, [5, 0]);
     }
 }

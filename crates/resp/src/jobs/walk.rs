@@ -47,7 +47,7 @@ pub(super) fn keys_op(
 }
 
 /// Whether a page from the start of a database proves that it has neither keys nor indexes.
-fn shows_no_record(database: u8, result: &Result<Outcome, RequestError>) -> bool {
+pub(super) fn shows_no_record(database: u8, result: &Result<Outcome, RequestError>) -> bool {
     let Ok(Outcome::Page { records, next }) = result else {
         return false;
     };
