@@ -53,11 +53,6 @@ pub(crate) fn latest(declarations: &Declarations, option: &str) -> Option<u64> {
     declarations.latest(xxh3_64(option.as_bytes()))
 }
 
-/// The revision of that value.
-pub(crate) fn latest_revision(declarations: &Declarations, option: &str) -> Option<u64> {
-    declarations.revision_of(declaration(option, latest(declarations, option)?))
-}
-
 fn declaration(option: &str, value: u64) -> Declaration {
     Declaration {
         option: xxh3_64(option.as_bytes()),
@@ -97,8 +92,9 @@ impl Record {
     /// Whether another node has given this option another value since that start.
     fn is_outdated(&self, option: &str, declarations: &Declarations) -> bool {
         let own = self.position_of(option, declarations).value;
-        latest(declarations, option) != Some(own)
-            && latest_revision(declarations, option) > Some(self.revision)
+        let other = latest(declarations, option).filter(|value| *value != own);
+        let revision = other.and_then(|value| declarations.revision_of(declaration(option, value)));
+        revision > Some(self.revision)
     }
 }
 
@@ -299,11 +295,13 @@ impl History {
         self.changes.remove(option);
     }
 
-    /// Makes these values the [`latest`] of their names, before the options. That happens now, if
-    /// the cluster's level allows it.
-    pub(crate) async fn remark(&mut self, values: BTreeMap<String, u64>, handle: &NodeHandle) {
-        let values = values.iter().map(|(name, value)| declaration(name, *value));
-        self.remarks.extend(values);
+    /// Makes a value the [`latest`] of this name, together with the options.
+    pub(crate) fn remark(&mut self, name: &str, value: u64) {
+        self.remarks.push(declaration(name, value));
+    }
+
+    /// Has the cluster take the remarks now, if its level allows that.
+    pub(crate) async fn declare_remarks(&mut self, handle: &NodeHandle) {
         if handle.view().level < levels::SAFE_DEFAULTS {
             return;
         }

@@ -307,7 +307,7 @@ impl<'a> Translator<'a> {
                         .parse()
                         .is_ok_and(|count: u64| count > DATABASES_MAX as u64) =>
                 {
-                    self.skip("databases", "a cluster has at most 256 databases");
+                    self.skip("databases", "as far as it exceeds 256");
                     Ok(DATABASES_MAX.to_string())
                 }
                 "loglevel" => log_level(value).map(str::to_owned),

@@ -8,8 +8,8 @@
 //!    can lower a size. It may always evict less.
 //! 3. Leaving the options out removes the limits that they have set. The cluster remembers which
 //!    databases had none then.
-//! 4. It learns that before an edit changes the first limit. So a node that starts meanwhile does
-//!    not take a half-applied edit for the work of commands.
+//! 4. It learns that before the first limit is removed. So a node that makes the same edit
+//!    meanwhile does not take the removed limits for the work of commands.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,9 @@ pub(super) const OPTION: &str = "maxmemory";
 /// The name under which it has a bit for each database that was exempt from the last eviction. One
 /// value has 64 databases, so there may be more [names](exempt_name).
 const EXEMPT: &str = "databases without maxmemory";
+
+/// The name of a value that is 1 from then on, until any node has applied its options.
+const ENDING: &str = "eviction is ending";
 
 const KEPT: &str = "the cluster keeps the size limits of its databases, which differ from \
     maxmemory and maxmemory-policy: change them with `mydatastore database`";
@@ -111,16 +114,22 @@ fn exempt_name(database: u8) -> String {
 
 /// The databases that a command has exempted from eviction, while options set `replaced`.
 fn exempt_databases(replaced: Limit, view: &ClusterView) -> DatabaseSet {
-    let revision_of = |name| option_history::latest_revision(&view.declarations, name);
-    let is_edit_in_progress = revision_of(EXEMPT) > revision_of(OPTION);
-    if is_edit_in_progress || replaced.is_none() && is_in_force(None, view) {
-        let was_exempt = |database: &u8| {
-            let bits = option_history::latest(&view.declarations, &exempt_name(*database));
-            bits.unwrap_or(0) >> (database % 64) & 1 == 1
-        };
-        return view.databases.all().filter(was_exempt).collect();
+    if replaced.is_none() && is_in_force(None, view) {
+        return remembered_exemptions(view);
     }
     databases_with(None, view).collect()
+}
+
+fn remembered_exemptions(view: &ClusterView) -> DatabaseSet {
+    let was_exempt = |database: &u8| {
+        let bits = option_history::latest(&view.declarations, &exempt_name(*database));
+        bits.unwrap_or(0) >> (database % 64) & 1 == 1
+    };
+    view.databases.all().filter(was_exempt).collect()
+}
+
+fn is_eviction_ending(view: &ClusterView) -> bool {
+    option_history::latest(&view.declarations, ENDING) == Some(1)
 }
 
 /// The names and values with which the cluster remembers these [`exempt_databases`].
@@ -141,7 +150,7 @@ pub(super) struct Plan {
     overruled: Vec<u8>,
     /// Whether the options are neither known, nor an edit, nor in force.
     is_unsettled: bool,
-    /// If an edit changes limits, or ends eviction: the [`exempt_databases`].
+    /// If eviction ends: the [`exempt_databases`].
     exempt: Option<DatabaseSet>,
 }
 
@@ -206,7 +215,8 @@ impl Plan {
                 let ended = databases_with(replaced, view).map(|database| (database, None));
                 plan.changes = ended.collect();
             }
-            plan.exempt = replaced.map(|_| exempt);
+            let remembered = is_eviction_ending(view).then(|| remembered_exemptions(view));
+            plan.exempt = replaced.map(|_| remembered.unwrap_or(exempt));
             return plan;
         };
         let is_only_resized = replaced.is_some_and(|(_, old_policy)| old_policy == policy)
@@ -238,7 +248,6 @@ impl Plan {
                 plan.overruled.push(database);
             }
         }
-        plan.exempt = (!plan.changes.is_empty()).then_some(exempt);
         plan
     }
 
@@ -262,8 +271,14 @@ impl Plan {
         handle: &NodeHandle,
     ) -> Result<Option<&'static str>, String> {
         if let Some(exempt) = self.exempt {
-            let remarks = exempt_remarks(exempt, handle.view().databases);
-            history.remark(remarks, handle).await;
+            for (name, bits) in exempt_remarks(exempt, handle.view().databases) {
+                history.remark(&name, bits);
+            }
+            history.remark(ENDING, 1);
+            history.declare_remarks(handle).await;
+        }
+        if self.exempt.is_some() || is_eviction_ending(&handle.view()) {
+            history.remark(ENDING, 0);
         }
         for (database, limit) in self.changes {
             let errand = Errand::SetBound {
@@ -412,20 +427,20 @@ mod tests {
     }
 
     #[test]
-    fn a_half_applied_edit_exempts_no_database() {
+    fn a_half_ended_eviction_exempts_no_database_and_hides_no_command() {
         let limits = Some(all_keys(Some(100)));
         let mut view = cache(3);
         view.bounds.remove(&3);
         let first = edit(limits, None, &view);
         remember(&first, &mut view);
-        view.bounds.retain(|database, _| *database > 9);
+        let option = xxh3_64(ENDING.as_bytes());
+        Arc::make_mut(&mut view.declarations).add(&[Declaration { option, value: 1 }]);
+        view.bounds.remove(&0);
         assert_eq!(edit(limits, None, &view).exempt, first.exempt);
 
-        let mut view = cluster(3);
-        remember(&edit(None, limits, &view), &mut view);
-        view.bounds = (0..10).map(|database| (database, 100)).collect();
-        let second = edit(None, limits, &view);
-        assert_eq!((second.changes.len(), second.conflict()), (6, None));
+        view.bounds.remove(&5);
+        let resized = edit_of_cache(all_keys(Some(200)), &view);
+        assert_eq!(change_of(&resized, 5), None);
     }
 
     #[test]
