@@ -35,4 +35,4 @@ pub use mds_commands::Need;
 pub use password::{Keeper, Secret};
 pub use rules::RuleError;
 pub use user::{Denied, User};
-pub use users::{DEFAULT, Users};
+pub use users::{DEFAULT, UNRESTRICTED, Users};

@@ -11,6 +11,9 @@ use mds_types::database::DatabaseCount;
 /// everything, without a password; as in Redis.
 pub const DEFAULT: &str = "default";
 
+/// The rules of that user until then.
+pub const UNRESTRICTED: [&str; 5] = ["on", "nopass", "~*", "&*", "+@all"];
+
 /// All users of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Users {
@@ -28,7 +31,7 @@ impl Users {
     /// Those that the cluster has agreed on: their names, and the lines that describe them.
     pub fn new<T: AsRef<str>>(agreed: impl IntoIterator<Item = (T, T)>) -> Users {
         let mut by_name = BTreeMap::new();
-        let everything = User::read(DEFAULT, "on nopass ~* &* +@all");
+        let everything = User::read(DEFAULT, &UNRESTRICTED.join(" "));
         by_name.insert(DEFAULT.to_owned(), Arc::new(everything));
         for (name, line) in agreed {
             let name = name.as_ref();

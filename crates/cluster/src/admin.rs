@@ -152,6 +152,8 @@ pub enum RingRequest {
     Declare(Vec<crate::state::Declaration>, Vec<crate::state::InForce>),
     /// Raise the number of databases.
     AddDatabases(crate::state::MoreDatabases),
+    /// Change the size limits of all databases as a member's options ask.
+    ConfigureLimits(crate::state::ConfigureLimits),
 }
 
 impl RingRequest {

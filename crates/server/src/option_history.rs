@@ -30,7 +30,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::data_file;
 
 /// How long a start waits for the cluster to record its values.
-const RECORD_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const RECORD_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The number of an option that was deleted from the configuration, or has never been in it.
 pub(crate) const LEFT_OUT: u64 = 0;
@@ -124,6 +124,8 @@ pub(crate) struct OwnOptions {
     numbers: BTreeMap<String, u64>,
     /// Whether each option differs from that of the last start, as far as that is on record.
     has_changed: BTreeMap<String, bool>,
+    /// For an option, another one that changes the same setting.
+    linked: BTreeMap<String, String>,
 }
 
 impl OwnOptions {
@@ -139,6 +141,7 @@ impl OwnOptions {
             values: BTreeMap::new(),
             numbers: BTreeMap::new(),
             has_changed: BTreeMap::new(),
+            linked: BTreeMap::new(),
         })
     }
 
@@ -190,10 +193,30 @@ impl OwnOptions {
         Some(position.map_or(LEFT_OUT, |position| position.value))
     }
 
-    /// Whether another node has given this option another value since the last start.
-    pub(crate) fn is_outdated(&self, option: &str, view: &ClusterView) -> bool {
-        let last = self.last.as_ref();
-        last.is_some_and(|last| last.is_outdated(option, &view.declarations))
+    /// Makes an edit of either option unsettled if another node has changed the other.
+    pub(crate) fn link(&mut self, one: &str, other: &str) {
+        self.linked.insert(one.to_owned(), other.to_owned());
+        self.linked.insert(other.to_owned(), one.to_owned());
+    }
+
+    /// `position` has the new value, and the revision of the last one.
+    fn change_of(&self, option: &str, position: Position, declarations: &Declarations) -> Change {
+        let revision = declarations.revision_of(declaration(option, position.value));
+        let is_outdated = |option: &str| {
+            let last = self.last.as_ref();
+            last.is_some_and(|last| last.is_outdated(option, declarations))
+        };
+        let linked = self.linked.get(option).map(String::as_str);
+        let is_overtaken =
+            revision > position.revision || is_outdated(option) || linked.is_some_and(is_outdated);
+        match self.has_changed.get(option) {
+            Some(has_changed) if !has_changed => Change::Known,
+            Some(_) if is_overtaken => Change::Unsettled,
+            Some(_) => Change::Edit,
+            None if revision.is_some() || position.value == LEFT_OUT => Change::Known,
+            None if latest(declarations, option).is_none() => Change::First,
+            None => Change::Unsettled,
+        }
     }
 
     /// Places the options in the order of a cluster that has acknowledged this start.
@@ -208,11 +231,7 @@ impl OwnOptions {
             let value = known.unwrap_or_else(|| number_of(&record.salt, option, value));
             let revision = record.position_of(option, &view.declarations).revision;
             let position = Position { value, revision };
-            let has_changed = self.has_changed.get(option).copied();
-            let change = match change_of(option, position, has_changed, &view.declarations) {
-                Change::Edit if record.is_outdated(option, &view.declarations) => Change::Unsettled,
-                change => change,
-            };
+            let change = self.change_of(option, position, &view.declarations);
             changes.insert(option.clone(), change);
             record.positions.insert(option.clone(), position);
         }
@@ -221,7 +240,6 @@ impl OwnOptions {
             file: self.file,
             record,
             changes,
-            remarks: Vec::new(),
             in_force: Vec::new(),
         }
     }
@@ -231,23 +249,6 @@ fn number_of(salt: &str, option: &str, value: &Value) -> u64 {
     match value {
         Value::Number(number) => *number,
         Value::Secret(text) => digest(salt, option, text),
-    }
-}
-
-/// `position` has the new value, and the revision of the last one.
-fn change_of(
-    option: &str,
-    position: Position,
-    has_changed: Option<bool>,
-    declarations: &Declarations,
-) -> Change {
-    let revision = declarations.revision_of(declaration(option, position.value));
-    match has_changed {
-        Some(false) => Change::Known,
-        Some(true) if revision <= position.revision => Change::Edit,
-        None if revision.is_some() || position.value == LEFT_OUT => Change::Known,
-        None if latest(declarations, option).is_none() => Change::First,
-        Some(true) | None => Change::Unsettled,
     }
 }
 
@@ -268,8 +269,6 @@ pub(crate) struct History {
     file: &'static str,
     record: Record,
     changes: BTreeMap<String, Change>,
-    /// Further values that the cluster has yet to remember.
-    remarks: Vec<Declaration>,
     /// The users that agree with the options, for the cluster to remember.
     pub(crate) in_force: Vec<InForce>,
 }
@@ -295,23 +294,6 @@ impl History {
         self.changes.remove(option);
     }
 
-    /// Makes a value the [`latest`] of this name, together with the options.
-    pub(crate) fn remark(&mut self, name: &str, value: u64) {
-        self.remarks.push(declaration(name, value));
-    }
-
-    /// Has the cluster take the remarks now, if its level allows that.
-    pub(crate) async fn declare_remarks(&mut self, handle: &NodeHandle) {
-        if handle.view().level < levels::SAFE_DEFAULTS {
-            return;
-        }
-        let mut handle = handle.clone();
-        let declared = declare(self.remarks.clone(), Vec::new(), &mut handle);
-        if timeout(RECORD_PATIENCE, declared).await == Ok(Some(())) {
-            self.remarks.clear();
-        }
-    }
-
     /// The edits, and the values that the cluster has no record of.
     fn to_declare(&self, declarations: &Declarations) -> Vec<Declaration> {
         let declared = self.changes().filter_map(|(option, change)| {
@@ -319,7 +301,7 @@ impl History {
             let is_first = value != LEFT_OUT && latest(declarations, option).is_none();
             (change == Change::Edit || is_first).then(|| declaration(option, value))
         });
-        self.remarks.iter().copied().chain(declared).collect()
+        declared.collect()
     }
 
     fn take_revisions(&mut self, declarations: &Declarations) {

@@ -74,11 +74,7 @@ impl Ancestry {
             return Ok(());
         };
         self.taken_over_ms = Some(limit_ms(chain, 0)?);
-        let previous = match repository.manifest(chain) {
-            Err(Error::Input(_) | Error::Archived(_)) => None,
-            manifest => Some(manifest?),
-        };
-        if let Some(previous) = previous
+        if let Some(previous) = readable_manifest(repository, chain)?
             && is_on_probation(previous.instant_ms(), self.chain_ms)
         {
             for (base, earlier_ms) in previous.ancestry.checks().take(INHERITED_MAX) {
@@ -130,9 +126,15 @@ fn last_note_ms(repository: &Repository<'_>, base: &str) -> Result<u64> {
     if let Some(delta) = Graph::list(repository, base)?.newest()? {
         return Ok(delta.noted_ms);
     }
-    match repository.manifest(base) {
-        Err(Error::Input(_) | Error::Archived(_)) => Ok(0),
-        manifest => Ok(manifest?.ancestry.noted_ms),
+    let manifest = readable_manifest(repository, base)?;
+    Ok(manifest.map_or(0, |manifest| manifest.ancestry.noted_ms))
+}
+
+/// `None` if it is missing, damaged or archived.
+fn readable_manifest(repository: &Repository<'_>, id: &str) -> Result<Option<Manifest>> {
+    match repository.manifest(id) {
+        Err(Error::Input(_) | Error::Archived(_)) => Ok(None),
+        manifest => manifest.map(Some),
     }
 }
 

@@ -277,6 +277,8 @@ pub enum Command {
     Declare(Vec<super::Declaration>, Vec<super::InForce>),
     /// Raises the number of databases.
     AddDatabases(super::MoreDatabases),
+    /// Changes the size limits of all databases as a member's options ask.
+    ConfigureLimits(super::ConfigureLimits),
 }
 
 impl fmt::Display for Command {
@@ -342,6 +344,7 @@ impl fmt::Display for Command {
             Command::MergeSettings(_) => write!(f, "store the cluster's settings"),
             Command::SetDefaultKeyspace { chosen, .. } => write!(f, "default to {chosen:?}"),
             Command::Declare(values, _) => write!(f, "note {} configured values", values.len()),
+            Command::ConfigureLimits(configure) => write!(f, "apply {:?}", configure.edit),
             Command::AddDatabases(wanted) => write!(f, "have {} databases", wanted.count),
             Command::AdmitRedisReplica(link) => write!(f, "admit the replica {:?}", link.address),
             Command::NoteReplacement(epoch) => write!(f, "note a replacement in epoch {}", epoch.0),

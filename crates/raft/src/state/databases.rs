@@ -37,7 +37,7 @@ impl ClusterState {
         }
         self.databases = wanted.count;
         if let Some((bytes_max, policy)) = wanted.limit {
-            for database in wanted.count.all().filter(|it| !before.contains(*it)) {
+            for database in wanted.count.all().skip(before.get().into()) {
                 self.set_eviction(database, bytes_max, policy);
             }
         }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, InForce, Response, UserOrigins};
+use super::{ClusterState, InForce, LimitOrigins, Response, UserOrigins};
 
 /// The declarations that are remembered, at most. The oldest ones go first.
 const DECLARATIONS_MAX: usize = 2 * super::USERS_MAX;
@@ -30,6 +30,8 @@ pub struct Declarations {
     forgotten: u64,
     /// The users that are still as they were declared.
     pub users: UserOrigins,
+    /// The size limits that are still as they were declared.
+    pub limits: LimitOrigins,
 }
 
 impl Declarations {

@@ -27,6 +27,7 @@ mod declarations;
 mod encoding;
 mod follower;
 pub mod levels;
+mod limit_origins;
 mod limits;
 mod load;
 mod member;
@@ -61,6 +62,7 @@ pub use databases::MoreDatabases;
 pub use declarations::{Declaration, Declarations};
 pub use encoding::{StateDecodeError, encoded};
 pub use follower::Follower;
+pub use limit_origins::{ConfigureLimits, EditedLimits, Limit, LimitEdit, LimitOrigins};
 pub use load::{LOAD_CHANGED, LOAD_NOTE_BYTES_MAX, Load};
 pub use mds_types::Quorums;
 pub use member::{MemberStage, MemberView};
@@ -201,13 +203,16 @@ impl ClusterState {
                 if !knows_users(self.level) && knows_users(*to) && self.is_newborn() {
                     self.access.is_guarded = true;
                 }
+                if self.level < levels::SAFE_DEFAULTS && *to >= levels::SAFE_DEFAULTS {
+                    self.exempt_unlimited_minority();
+                }
                 self.level = self.level.max(*to);
                 Response::Done
             }
             Command::SetBound {
                 database,
                 bytes_max,
-            } => self.set_bound(*database, *bytes_max),
+            } => self.command_bound(*database, *bytes_max),
             Command::SetEviction {
                 database,
                 bytes_max,
@@ -233,6 +238,7 @@ impl ClusterState {
                 self.set_default_keyspace(*chosen, *replaces)
             }
             Command::Declare(values, in_force) => self.declare(values, in_force),
+            Command::ConfigureLimits(configure) => self.configure_limits(*configure),
             Command::AddDatabases(wanted) => self.add_databases(*wanted),
             Command::AdmitRedisReplica(link) => self.redis_replicas.admit(link),
             Command::NoteReplacement(epoch) => self.redis_replicas.note_replacement(*epoch),

@@ -128,20 +128,18 @@ impl ClusterSetup {
             cluster_settings::use_old_record(events, &mut history, &view);
         }
 
-        users::link_options_of_default(own, &mut history, &view);
-
         let limits = self.limits();
         let change = history.change(limits::OPTION);
         let is_first = own.is_new && change == Change::First && is_on_first_ring(&view);
         let mut plan = if is_founder || is_first {
-            Plan::for_all(limits, &view)
+            Plan::of_first_start(limits, &view)
         } else if limits.is_none() && self.has_file && !own.has_record() {
             Plan::of_file_without_limits(&view)
         } else {
             Plan::of(limits, change, own.last_value(limits::OPTION), &view)
         };
         let mut conflicts = BTreeMap::new();
-        if let Some(reason) = plan.conflict() {
+        if let Some(reason) = plan.conflict.take() {
             conflicts.insert(limits::OPTION.to_owned(), reason);
         }
         if !is_alone {
@@ -170,7 +168,7 @@ impl ClusterSetup {
                     history.set_change(option, Change::Edit);
                 }
                 if conflicts.contains_key(limits::OPTION) {
-                    plan = Plan::for_all(limits.or(Some(Limits::NONE)), &view);
+                    plan = Plan::for_all(limits, &view);
                 }
             }
         }
@@ -219,8 +217,20 @@ fn is_on_first_ring(view: &ClusterView) -> bool {
 }
 
 async fn change(handle: &NodeHandle, what: &str, errand: Errand) -> Result<(), String> {
+    let run = || async {
+        let done = handle.run_errand(errand.clone()).await;
+        done.map(drop).map_err(|error| error.to_string())
+    };
+    with_retries(handle, what, run).await
+}
+
+async fn with_retries<Attempt: Future<Output = Result<(), String>>>(
+    handle: &NodeHandle,
+    what: &str,
+    attempt: impl Fn() -> Attempt,
+) -> Result<(), String> {
     let mut attempts = 1;
-    while let Err(error) = handle.run_errand(errand.clone()).await {
+    while let Err(error) = attempt().await {
         let why = format!("cannot {what}: {error}");
         if attempts == ATTEMPTS_MAX || handle.view().members.len() == 1 {
             return Err(why);
@@ -248,6 +258,7 @@ mod tests {
             info: MemberInfo::default(),
             stage: MemberStage::Active,
         };
+        view.level = mds_cluster::state::levels::SAFE_DEFAULTS;
         view.members = (0..members)
             .map(|id| (NodeId(id), member.clone()))
             .collect();

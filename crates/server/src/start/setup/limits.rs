@@ -4,33 +4,23 @@
 //!
 //! 1. Options begin to evict only when the cluster is created, or by an edit. Releases up to 0.4.0
 //!    accepted a `volatile` policy and evicted nothing, so an upgrade must not delete keys.
-//! 2. An edit makes no database evict more than a command has allowed, except that a single node
-//!    can lower a size. It may always evict less.
-//! 3. Leaving the options out removes the limits that they have set. The cluster remembers which
-//!    databases had none then.
-//! 4. It learns that before the first limit is removed. So a node that makes the same edit
-//!    meanwhile does not take the removed limits for the work of commands.
+//! 2. Raft [applies an edit](mds_cluster::state::LimitOrigins), and protects what commands have set.
+//!    A node only computes the result beforehand, to name a conflict.
+//! 3. Below level 16 the cluster cannot remember what commands have set. So an edit that changes a
+//!    limit is a conflict.
 
-use std::collections::BTreeMap;
-
-use mds_cluster::ClusterView;
+use mds_cluster::state::{ConfigureLimits, Limit, LimitEdit, levels};
+use mds_cluster::{AdminRequest, ClusterView, RingRequest};
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
-use mds_types::EvictionPolicy;
-use mds_types::database::{DatabaseCount, DatabaseSet};
+use mds_types::{EvictionPolicy, RequestId};
+use tokio::time::timeout;
 
-use super::{UNSETTLED, change};
-use crate::option_history::{self, Change, History, LEFT_OUT};
+use super::{UNSETTLED, change, with_retries};
+use crate::option_history::{self, Change, History, LEFT_OUT, RECORD_PATIENCE};
 
 /// The name of both options in the [`History`].
 pub(super) const OPTION: &str = "maxmemory";
-
-/// The name under which it has a bit for each database that was exempt from the last eviction. One
-/// value has 64 databases, so there may be more [names](exempt_name).
-const EXEMPT: &str = "databases without maxmemory";
-
-/// The name of a value that is 1 from then on, until any node has applied its options.
-const ENDING: &str = "eviction is ending";
 
 const KEPT: &str = "the cluster keeps the size limits of its databases, which differ from \
     maxmemory and maxmemory-policy: change them with `mydatastore database`";
@@ -39,7 +29,8 @@ const NOT_TURNED_ON: &str = "maxmemory-policy evicts nothing, because only an ed
     turns volatile-lru on: `mydatastore database N --bytes-max SIZE --policy volatile-lru` makes \
     database N evict keys with a TTL";
 
-type Limit = Option<(u64, EvictionPolicy)>;
+const NEEDS_LEVEL: &str = "the cluster takes an edit of it only once its upgrade to feature level \
+    16 has ended";
 
 /// What the options ask of every database.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -49,12 +40,6 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// As with `noeviction`.
-    pub(super) const NONE: Limits = Limits {
-        bytes_max: None,
-        is_volatile: false,
-    };
-
     /// As a value of the cluster's history: the size, and three flags below it.
     pub(super) fn encode(limits: Option<Limits>) -> u64 {
         limits.map_or(LEFT_OUT, |limits| {
@@ -97,84 +82,82 @@ fn is_in_force(limit: Limit, view: &ClusterView) -> bool {
     2 * databases_with(limit, view).count() > view.databases.get().into()
 }
 
+/// The limit that members' options have had last. `last`: the options of this node's last start.
+fn declared_limit(last: Option<u64>, view: &ClusterView) -> Limit {
+    let declared = option_history::latest(&view.declarations, OPTION).or(last);
+    declared.and_then(Limits::decode)?.limit()
+}
+
 /// The limit that new databases get: the one that options have given most others. `own`: the
 /// options of this node, which the cluster may have no record of.
 pub(super) fn limit_for_new_databases(own: Option<Limits>, view: &ClusterView) -> Limit {
-    let declared = option_history::latest(&view.declarations, OPTION).and_then(Limits::decode);
-    let mut limits = [declared, own].into_iter().flatten().map(Limits::limit);
-    limits.find(|limit| limit.is_some() && is_in_force(*limit, view))?
+    let former = declared_limit(Some(Limits::encode(own)), view);
+    let configured = view.declarations.limits.configured_or(former);
+    configured.filter(|_| is_in_force(configured, view))
 }
 
-fn exempt_name(database: u8) -> String {
-    match database / 64 {
-        0 => EXEMPT.to_owned(),
-        word => format!("{EXEMPT} {word}"),
-    }
+fn present_limits(view: &ClusterView) -> Vec<Limit> {
+    let databases = view.databases.all();
+    Vec::from_iter(databases.map(|database| view.limit_or_cap_of(database)))
 }
 
-/// The databases that a command has exempted from eviction, while options set `replaced`.
-fn exempt_databases(replaced: Limit, view: &ClusterView) -> DatabaseSet {
-    if replaced.is_none() && is_in_force(None, view) {
-        return remembered_exemptions(view);
-    }
-    databases_with(None, view).collect()
-}
-
-fn remembered_exemptions(view: &ClusterView) -> DatabaseSet {
-    let was_exempt = |database: &u8| {
-        let bits = option_history::latest(&view.declarations, &exempt_name(*database));
-        bits.unwrap_or(0) >> (database % 64) & 1 == 1
-    };
-    view.databases.all().filter(was_exempt).collect()
-}
-
-fn is_eviction_ending(view: &ClusterView) -> bool {
-    option_history::latest(&view.declarations, ENDING) == Some(1)
-}
-
-/// The names and values with which the cluster remembers these [`exempt_databases`].
-fn exempt_remarks(exempt: DatabaseSet, count: DatabaseCount) -> BTreeMap<String, u64> {
-    let mut remarks = BTreeMap::new();
-    for database in count.all() {
-        let bit = u64::from(exempt.contains(database)) << (database % 64);
-        *remarks.entry(exempt_name(database)).or_default() |= bit;
-    }
-    remarks
-}
-
-/// The limits to change, and the part of the options that has no effect.
+/// What a start does to the limits.
 #[derive(PartialEq, Debug, Default)]
 pub(super) struct Plan {
+    configure: Option<ConfigureLimits>,
+    /// The databases that it changes.
     changes: Vec<(u8, Limit)>,
-    /// The databases on which a command overrules the edit.
-    overruled: Vec<u8>,
-    /// Whether the options are neither known, nor an edit, nor in force.
-    is_unsettled: bool,
-    /// If eviction ends: the [`exempt_databases`].
-    exempt: Option<DatabaseSet>,
+    /// Why the options cannot take full effect, if they cannot.
+    pub(super) conflict: Option<String>,
 }
 
 impl Plan {
-    /// Gives every database the limit of the options, whatever commands have set.
-    pub(super) fn for_all(limits: Option<Limits>, view: &ClusterView) -> Plan {
-        let Some(wanted) = limits.map(Limits::limit) else {
-            return Plan::default();
-        };
-        let differing = view
-            .databases
-            .all()
-            .filter(|database| view.limit_of(*database) != wanted);
+    fn new(configure: ConfigureLimits, view: &ClusterView) -> Plan {
+        let present = present_limits(view);
+        let edited = view.declarations.limits.after(configure, &present);
+        let limits = view.databases.all().zip(edited.limits);
+        let changes = limits.filter(|(database, limit)| present[usize::from(*database)] != *limit);
+        let changes = Vec::from_iter(changes);
+        let is_needed = !changes.is_empty() || edited.origins != view.declarations.limits;
         Plan {
-            changes: differing.map(|database| (database, wanted)).collect(),
+            configure: is_needed.then_some(configure),
+            changes,
+            conflict: None,
+        }
+    }
+
+    fn refusal(reason: &str) -> Plan {
+        Plan {
+            conflict: Some(reason.to_owned()),
             ..Plan::default()
         }
     }
 
+    /// Gives every database this limit, whatever commands have set.
+    pub(super) fn for_all(limits: Option<Limits>, view: &ClusterView) -> Plan {
+        let edit = match limits.and_then(Limits::limit) {
+            Some((bytes_max, policy)) => LimitEdit::Overrule(bytes_max, policy),
+            None if view.bounds.is_empty() => return Plan::default(),
+            None => LimitEdit::NoEviction,
+        };
+        let former = declared_limit(None, view);
+        Plan::new(ConfigureLimits { edit, former }, view)
+    }
+
     /// For a node without a record, whose file may or may not have had a policy before.
     pub(super) fn of_file_without_limits(view: &ClusterView) -> Plan {
-        Plan {
-            is_unsettled: !is_in_force(None, view),
-            ..Plan::default()
+        if is_in_force(None, view) {
+            return Plan::default();
+        }
+        Plan::refusal(UNSETTLED)
+    }
+
+    /// For a node that forms a cluster. Other hosts may have served commands already.
+    pub(super) fn of_first_start(limits: Option<Limits>, view: &ClusterView) -> Plan {
+        match limits {
+            None => Plan::default(),
+            Some(_) if view.level < levels::SAFE_DEFAULTS => Plan::for_all(limits, view),
+            Some(_) => Plan::of_edit(limits, None, view),
         }
     }
 
@@ -185,82 +168,51 @@ impl Plan {
         last: Option<u64>,
         view: &ClusterView,
     ) -> Plan {
-        if change == Change::Edit {
-            // Another node may have applied an edit that this one has never started with.
-            let replaced = option_history::latest(&view.declarations, OPTION).or(last);
-            let replaced = replaced.and_then(Limits::decode).and_then(Limits::limit);
-            return Plan::of_edit(limits, replaced, view);
-        }
-        let Some(given) = limits else {
-            return Plan::default();
-        };
-        if given.limit().is_none() && has_always_been_alone(view) {
+        let is_noeviction = limits.is_some_and(|given| given.limit().is_none());
+        if is_noeviction && has_always_been_alone(view) && !view.bounds.is_empty() {
             return Plan::for_all(limits, view);
         }
+        if change == Change::Edit {
+            let plan = Plan::of_edit(limits, last, view);
+            if view.level < levels::SAFE_DEFAULTS && !plan.changes.is_empty() {
+                return Plan::refusal(NEEDS_LEVEL);
+            }
+            return plan;
+        }
+        let Some(given) = limits.filter(|_| change != Change::Known) else {
+            return Plan::default();
+        };
         let was_never_turned_on =
             change == Change::First && given.is_volatile && view.bounds.is_empty();
-        Plan {
-            is_unsettled: change != Change::Known
-                && !is_in_force(given.limit(), view)
-                && !was_never_turned_on,
-            ..Plan::default()
+        if was_never_turned_on || is_in_force(given.limit(), view) {
+            return Plan::default();
         }
+        Plan::refusal(UNSETTLED)
     }
 
-    fn of_edit(limits: Option<Limits>, replaced: Limit, view: &ClusterView) -> Plan {
-        let exempt = exempt_databases(replaced, view);
-        let Some(wanted @ (bytes, policy)) = limits.and_then(Limits::limit) else {
-            let mut plan = Plan::for_all(limits, view);
-            if limits.is_none() && replaced.is_some() {
-                let ended = databases_with(replaced, view).map(|database| (database, None));
-                plan.changes = ended.collect();
-            }
-            let remembered = is_eviction_ending(view).then(|| remembered_exemptions(view));
-            plan.exempt = replaced.map(|_| remembered.unwrap_or(exempt));
-            return plan;
+    fn of_edit(limits: Option<Limits>, last: Option<u64>, view: &ClusterView) -> Plan {
+        let edit = match limits.map(Limits::limit) {
+            None => LimitEdit::LeaveOut,
+            Some(None) => LimitEdit::NoEviction,
+            Some(Some((bytes_max, policy))) => LimitEdit::Evict {
+                bytes_max,
+                policy,
+                may_lower: has_always_been_alone(view),
+            },
         };
-        let is_only_resized = replaced.is_some_and(|(_, old_policy)| old_policy == policy)
-            && (is_in_force(replaced, view) || is_in_force(Some(wanted), view));
-        let mut plan = Plan::default();
-        for database in view.databases.all() {
-            let present = view.limit_of(database);
-            let is_exempt = exempt.contains(database) || view.size_caps.contains_key(&database);
-            let applied = match present {
-                None if is_exempt => None,
-                Some(own @ (own_bytes, own_policy)) if Some(own) != replaced => {
-                    let may_lower = has_always_been_alone(view) && own_policy == policy;
-                    let bytes = if may_lower {
-                        bytes
-                    } else {
-                        bytes.max(own_bytes)
-                    };
-                    let is_volatile = policy == EvictionPolicy::Volatile;
-                    Some((bytes, if is_volatile { policy } else { own_policy }))
-                }
-                _ => Some(wanted),
-            };
-            if applied != present {
-                plan.changes.push((database, applied));
-            }
-            // A new size does not concern a database that has another policy.
-            let has_other_policy = applied.is_none_or(|(_, own_policy)| own_policy != policy);
-            if applied != Some(wanted) && !(is_only_resized && has_other_policy) {
-                plan.overruled.push(database);
-            }
+        let former = declared_limit(last, view);
+        let configure = ConfigureLimits { edit, former };
+        let overruled = Vec::from_iter(overruled(configure, view).iter().map(u8::to_string));
+        let conflict = (!overruled.is_empty()).then(|| {
+            format!(
+                "the edit would evict keys that a command has protected, in these databases: {}",
+                overruled.join(", ")
+            )
+        });
+        Plan {
+            conflict,
+            ..Plan::new(configure, view)
         }
-        plan
-    }
-
-    /// Why the options cannot take effect, if they cannot.
-    pub(super) fn conflict(&self) -> Option<String> {
-        if self.overruled.is_empty() {
-            return self.is_unsettled.then(|| UNSETTLED.to_owned());
-        }
-        let databases = Vec::from_iter(self.overruled.iter().map(u8::to_string));
-        Some(format!(
-            "the edit would evict keys that a command has protected, in these databases: {}",
-            databases.join(", ")
-        ))
     }
 
     /// Changes the limits through a node that serves. Says so if some differ from the options.
@@ -268,30 +220,18 @@ impl Plan {
         self,
         limits: Option<Limits>,
         history: &mut History,
-        handle: &NodeHandle,
+        handle: &mut NodeHandle,
     ) -> Result<Option<&'static str>, String> {
-        if let Some(exempt) = self.exempt {
-            for (name, bits) in exempt_remarks(exempt, handle.view().databases) {
-                history.remark(&name, bits);
-            }
-            history.remark(ENDING, 1);
-            history.declare_remarks(handle).await;
+        if handle.view().level < levels::SAFE_DEFAULTS {
+            change_one_by_one(self.changes, handle).await?;
+        } else if let Some(configure) = self.configure {
+            change_all(configure, handle).await?;
         }
-        if self.exempt.is_some() || is_eviction_ending(&handle.view()) {
-            history.remark(ENDING, 0);
-        }
-        for (database, limit) in self.changes {
-            let errand = Errand::SetBound {
-                database,
-                bytes_max: limit.map(|(bytes, _)| bytes),
-                policy: limit.map(|(_, policy)| policy),
-            };
-            change(handle, &format!("limit database {database}"), errand).await?;
-        }
-        let Some(limits) = limits else {
-            return Ok(None);
-        };
         let view = handle.view();
+        let Some(limits) = limits else {
+            let configured = view.declarations.limits.configured_or(None);
+            return Ok((configured.is_some() && is_in_force(configured, &view)).then_some(KEPT));
+        };
         let following = databases_with(limits.limit(), &view).count();
         if following == 0 {
             history.withhold(OPTION);
@@ -306,12 +246,64 @@ impl Plan {
     }
 }
 
+/// The databases in which a command keeps the edit from taking effect.
+fn overruled(configure: ConfigureLimits, view: &ClusterView) -> Vec<u8> {
+    let LimitEdit::Evict {
+        bytes_max, policy, ..
+    } = configure.edit
+    else {
+        return Vec::new();
+    };
+    let wanted = Some((bytes_max, policy));
+    let origins = &view.declarations.limits;
+    let replaced = origins.configured_or(configure.former);
+    let has_policy = |limit: Limit| limit.is_some_and(|(_, own_policy)| own_policy == policy);
+    // A new size does not concern single databases that have another policy.
+    let is_only_resized =
+        has_policy(replaced) && (is_in_force(replaced, view) || is_in_force(wanted, view));
+    let edited = origins.after(configure, &present_limits(view));
+    let limits = view.databases.all().zip(edited.limits);
+    limits
+        .filter(|(_, limit)| *limit != wanted && (has_policy(*limit) || !is_only_resized))
+        .map(|(database, _)| database)
+        .collect()
+}
+
+/// Returns when this node's view shows the edit.
+async fn change_all(configure: ConfigureLimits, handle: &mut NodeHandle) -> Result<(), String> {
+    let propose = || async {
+        let request = RequestId(0);
+        let ask = RingRequest::ConfigureLimits(configure);
+        let answer = handle.admin(AdminRequest::Ring { request, ask }).await;
+        let answer = answer.ok_or("the node is busy or shutting down")?;
+        answer.map(drop).map_err(|error| error.to_string())
+    };
+    with_retries(handle, "change the size limits", propose).await?;
+    let is_pending = |view: &ClusterView| Plan::new(configure, view).configure.is_some();
+    let shown = async { while is_pending(&handle.view()) && handle.view_changed().await {} };
+    // A command may have changed a limit since. The edit was applied in any case.
+    timeout(RECORD_PATIENCE, shown).await.ok();
+    Ok(())
+}
+
+/// For a cluster below level 16.
+async fn change_one_by_one(changes: Vec<(u8, Limit)>, handle: &NodeHandle) -> Result<(), String> {
+    for (database, limit) in changes {
+        let errand = Errand::SetBound {
+            database,
+            bytes_max: limit.map(|(bytes, _)| bytes),
+            policy: limit.map(|(_, policy)| policy),
+        };
+        change(handle, &format!("limit database {database}"), errand).await?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use mds_cluster::state::Declaration;
-    use xxhash_rust::xxh3::xxh3_64;
+    use mds_types::FeatureLevel;
 
     use super::super::tests::cluster;
     use super::*;
@@ -349,11 +341,21 @@ mod tests {
         edit(Some(all_keys(Some(100))), Some(to), view)
     }
 
-    fn remember(ended: &Plan, view: &mut ClusterView) {
-        for (name, value) in exempt_remarks(ended.exempt.unwrap(), view.databases) {
-            let option = xxh3_64(name.as_bytes());
-            Arc::make_mut(&mut view.declarations).add(&[Declaration { option, value }]);
+    fn apply(plan: Plan, view: &mut ClusterView) {
+        let origins = view.declarations.limits;
+        let edited = origins.after(plan.configure.unwrap(), &present_limits(view));
+        Arc::make_mut(&mut view.declarations).limits = edited.origins;
+        for (database, limit) in plan.changes {
+            view.bounds.remove(&database);
+            view.bounds
+                .extend(limit.map(|(bytes, _)| (database, bytes)));
         }
+    }
+
+    /// The databases that the conflict names.
+    fn overruled(plan: &Plan) -> Vec<u8> {
+        let (_, named) = plan.conflict.as_ref().unwrap().split_once(": ").unwrap();
+        Vec::from_iter(named.split(", ").map(|number| number.parse().unwrap()))
     }
 
     /// `None` if the database is left as it is.
@@ -369,31 +371,31 @@ mod tests {
         view.bounds.remove(&4);
 
         let ended = edit_of_cache(all_keys(None), &view);
-        assert_eq!((ended.changes.len(), ended.conflict()), (15, None));
+        assert_eq!((ended.changes.len(), ended.conflict), (15, None));
 
         let confined = edit_of_cache(volatile(Some(500)), &view);
         let with_ttl = |bytes| Some((bytes, EvictionPolicy::Volatile));
         assert_eq!(change_of(&confined, 2), Some((2, with_ttl(500))));
         assert_eq!(change_of(&confined, 3), Some((3, with_ttl(900))));
         assert_eq!(change_of(&confined, 4), None);
-        assert_eq!(confined.overruled, [3, 4]);
+        assert_eq!(overruled(&confined), [3, 4]);
 
         let raised = edit_of_cache(all_keys(Some(1_000)), &view);
-        assert_eq!((raised.changes.len(), raised.conflict()), (15, None));
-        assert_eq!(edit_of_cache(all_keys(Some(500)), &view).overruled, [3]);
+        assert_eq!((raised.changes.len(), raised.conflict), (15, None));
+        assert_eq!(overruled(&edit_of_cache(all_keys(Some(500)), &view)), [3]);
 
         view.members = cluster(1).members;
         let lowered = edit_of_cache(all_keys(Some(500)), &view);
-        assert_eq!((lowered.changes.len(), lowered.conflict()), (15, None));
+        assert_eq!((lowered.changes.len(), lowered.conflict), (15, None));
         view.has_lost_members = true;
-        assert_eq!(edit_of_cache(all_keys(Some(500)), &view).overruled, [3]);
+        assert_eq!(overruled(&edit_of_cache(all_keys(Some(500)), &view)), [3]);
     }
 
     #[test]
     fn an_edit_that_commands_have_overruled_everywhere_is_a_conflict() {
         for members in [1, 3] {
             let plan = edit_of_cache(all_keys(Some(200)), &cluster(members));
-            assert_eq!((plan.changes.len(), plan.overruled.len()), (0, 16));
+            assert_eq!((plan.changes.len(), overruled(&plan).len()), (0, 16));
         }
     }
 
@@ -402,12 +404,7 @@ mod tests {
         let mut view = cache(3);
         view.bounds.remove(&3);
         let plan = edit(Some(all_keys(Some(50))), Some(all_keys(Some(100))), &view);
-        assert_eq!(plan, Plan::default());
-        let after_a_gap = edit(None, Some(all_keys(Some(100))), &view);
-        assert_eq!(
-            (after_a_gap.changes, after_a_gap.overruled),
-            (vec![], vec![3])
-        );
+        assert_eq!((plan.changes, plan.conflict), (vec![], None));
     }
 
     #[test]
@@ -419,44 +416,45 @@ mod tests {
         let ended = edit(limits, None, &view);
         assert_eq!((ended.changes.len(), change_of(&ended, 2)), (14, None));
 
+        apply(ended, &mut view);
         view.bounds.clear();
         view.size_caps.insert(4, 900);
-        remember(&ended, &mut view);
         let resumed = edit(None, limits, &view);
-        assert_eq!((resumed.changes.len(), resumed.overruled), (14, vec![3, 4]));
+        assert_eq!(resumed.changes.len(), 14);
+        assert_eq!(overruled(&resumed), [3, 4]);
     }
 
     #[test]
-    fn a_half_ended_eviction_exempts_no_database_and_hides_no_command() {
-        let limits = Some(all_keys(Some(100)));
+    fn an_edit_that_was_applied_before_a_crash_changes_nothing() {
         let mut view = cache(3);
         view.bounds.remove(&3);
-        let first = edit(limits, None, &view);
-        remember(&first, &mut view);
-        let option = xxh3_64(ENDING.as_bytes());
-        Arc::make_mut(&mut view.declarations).add(&[Declaration { option, value: 1 }]);
-        view.bounds.remove(&0);
-        assert_eq!(edit(limits, None, &view).exempt, first.exempt);
-
-        view.bounds.remove(&5);
-        let resized = edit_of_cache(all_keys(Some(200)), &view);
-        assert_eq!(change_of(&resized, 5), None);
+        for edited in [Some(all_keys(Some(200))), None] {
+            apply(edit(Some(all_keys(Some(100))), edited, &view), &mut view);
+            assert_eq!(
+                edit(Some(all_keys(Some(100))), edited, &view),
+                Plan::default()
+            );
+        }
     }
 
     #[test]
-    fn any_of_256_databases_can_be_exempt() {
+    fn below_level_16_an_edit_has_to_be_in_force() {
+        let mut view = cache(3);
+        view.level = FeatureLevel::FLOOR;
+        for edited in [None, Some(all_keys(None)), Some(all_keys(Some(200)))] {
+            let plan = edit(Some(all_keys(Some(100))), edited, &view);
+            assert_eq!(plan, Plan::refusal(NEEDS_LEVEL));
+        }
+        assert_eq!(edit(None, Some(all_keys(Some(100))), &view).conflict, None);
+    }
+
+    #[test]
+    fn a_late_founder_does_not_overrule_a_command() {
+        let mut view = cluster(3);
         let limits = Some(all_keys(Some(100)));
-        let mut view = cluster(1);
-        view.databases = DatabaseCount::MAX;
-        view.bounds = (0..=254).map(|database| (database, 100)).collect();
-        view.bounds.remove(&64);
-        remember(&edit(limits, None, &view), &mut view);
-        view.bounds.clear();
-        let resumed = edit(None, limits, &view);
-        assert_eq!(
-            (resumed.changes.len(), resumed.overruled),
-            (254, vec![64, 255])
-        );
+        assert_eq!(Plan::of_first_start(limits, &view).changes.len(), 16);
+        view.size_caps.insert(4, 900);
+        assert_eq!(overruled(&Plan::of_first_start(limits, &view)), [4]);
     }
 
     #[test]
@@ -476,7 +474,7 @@ mod tests {
             let is_conflict = |limits, change, view: &ClusterView| {
                 let plan = Plan::of(Some(limits), change, None, view);
                 assert_eq!(plan.changes, []);
-                plan.conflict().is_some()
+                plan.conflict.is_some()
             };
             assert!(!is_conflict(all_keys(Some(100)), Change::First, &view));
             assert!(!is_conflict(all_keys(Some(200)), Change::Known, &view));
@@ -492,9 +490,9 @@ mod tests {
     fn noeviction_is_never_ignored_without_a_record_of_it() {
         let plan = |members| Plan::of(Some(all_keys(None)), Change::First, None, &cache(members));
         assert_eq!(plan(1).changes.len(), 16);
-        assert!(plan(3).conflict().is_some());
-        assert!(Plan::of_file_without_limits(&cache(3)).conflict().is_some());
-        assert_eq!(Plan::of_file_without_limits(&cluster(3)).conflict(), None);
+        assert!(plan(3).conflict.is_some());
+        assert!(Plan::of_file_without_limits(&cache(3)).conflict.is_some());
+        assert_eq!(Plan::of_file_without_limits(&cluster(3)).conflict, None);
     }
 
     #[test]

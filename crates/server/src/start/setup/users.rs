@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use mds_access::{DEFAULT, Secret, User};
+use mds_access::{DEFAULT, Secret, UNRESTRICTED, User};
 use mds_cluster::ClusterView;
 use mds_cluster::state::{InForce, UserPart, levels};
 use mds_node::front::{Errand, ErrandError};
@@ -27,9 +27,6 @@ use crate::option_history::{self, Change, History, LEFT_OUT, OwnOptions, Value};
 /// The names of options in the [`History`].
 const PASSWORD: &str = "requirepass";
 const USER_PREFIX: &str = "user ";
-
-/// The user `default` of a configuration that has no line for it.
-const UNRESTRICTED: [&str; 5] = ["on", "nopass", "~*", "&*", "+@all"];
 
 const PASSWORD_KEPT: &str = "the cluster keeps its password, which differs from the one given to \
     this node: change it with `mydatastore user set --new-password default`";
@@ -59,17 +56,6 @@ fn is_changed_by_command(option: &str, view: &ClusterView) -> bool {
     }
     let is_configured = |part| origins.is_configured(name, part);
     !UserPart::ALL.into_iter().all(is_configured)
-}
-
-/// `requirepass` and `user default` set the same password. So an edit of one may be outdated if
-/// another node has changed the other.
-pub(super) fn link_options_of_default(own: &OwnOptions, history: &mut History, view: &ClusterView) {
-    let line = user_option(DEFAULT);
-    for (option, other) in [(PASSWORD, &*line), (&line, PASSWORD)] {
-        if history.change(option) == Change::Edit && own.is_outdated(other, view) {
-            history.set_change(option, Change::Unsettled);
-        }
-    }
 }
 
 /// What this node is the first to ask of the cluster.
@@ -141,6 +127,8 @@ impl ClusterSetup {
         if let Some(password) = self.given_password() {
             own.add(PASSWORD, Value::Secret(password.to_owned()));
         }
+        // Both set the same password.
+        own.link(PASSWORD, &user_option(DEFAULT));
         Ok(())
     }
 
