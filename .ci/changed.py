@@ -84,8 +84,8 @@ CODE_READS = {
 
 #: Files outside a crate that its tests read. The binary embeds the course, but only serves it.
 TESTS_READ = {
-    # The README has the command that runs the tests.
-    "mds-types": ("*.rs", "docs/*", "README.md", PAGE),
+    # The README has the command that runs the tests, and docs/differences.md names blocks of golden scripts.
+    "mds-types": ("*.rs", "docs/*", "README.md", PAGE, "crates/resp/testscripts/*", "crates/commands/testdata/*"),
     "mds-mutations": ("*.rs",),
     "mds-commands": ("docs/reference/commands.md",),
     "mds-transfer": ("testing/testcluster/*",),

@@ -1,5 +1,6 @@
 //! What rustfmt and clippy do not keep in order, in every Rust file of the repository: the width of
 //! comments and strings, and whether a comment can be understood where it is shown.
+//! Also, the tests that `docs/differences.md` names have to exist.
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
@@ -74,6 +75,85 @@ fn what_is_tidy_passes() {
     "##;
     let advice: Vec<String> = problems(tidy).into_iter().map(|it| it.advice).collect();
     assert_eq!(advice, [] as [String; 0]);
+}
+
+#[test]
+fn each_difference_from_redis_names_a_test_that_exists() {
+    let page = fs::read_to_string(docs().join("differences.md")).unwrap();
+    assert!(page.contains("\n| ["), "the page has no table");
+    let found = lost_tests(&page);
+    assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+}
+
+#[test]
+fn a_lost_test_is_found() {
+    let tidy = "../crates/types/tests/tidy.rs";
+    let script = "../crates/resp/testscripts/differences.script";
+    for (target, exists) in [
+        (format!("{tidy}#every_file_is_tidy"), true),
+        (format!("{tidy}#every_file"), false),
+        (format!("{tidy}#lost_tests"), false),
+        (tidy.to_owned(), false),
+        (format!("{script}#keys_stay_in"), true),
+        (format!("{script}#keys_sta"), false),
+        (format!("{script}#set_k_v"), false),
+        ("reference/commands.md".to_owned(), true),
+        ("redis.md".to_owned(), false),
+        ("gone.rs#gone".to_owned(), false),
+    ] {
+        let page = format!("| Topic |\n|---|\n| [Keys](redis.md) | Same | [test]({target}) |");
+        assert_eq!(lost_tests(&page).is_empty(), exists, "{target}");
+    }
+    let page = "| Topic |\n|---|\n| **Group** | |\n| [Keys](redis.md) | none |";
+    assert_eq!(lost_tests(page), ["[Keys](redis.md) names no test"]);
+}
+
+fn docs() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
+}
+
+/// What is wrong in the last column of the page's table. A row in bold only heads a group.
+fn lost_tests(page: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    let rows = page.lines().filter(|line| line.starts_with('|')).skip(2);
+    for row in rows.filter(|row| !row.starts_with("| **")) {
+        let cells: Vec<&str> = row.trim_matches('|').split('|').collect();
+        let topic = cells[0].trim();
+        let tests = cells[cells.len() - 1];
+        if !tests.contains("](") {
+            found.push(format!("{topic} names no test"));
+        }
+        for rest in tests.split("](").skip(1) {
+            let target = rest.split(')').next().unwrap_or_default();
+            if !is_test(target) {
+                found.push(format!("{topic} names {target}, which is no test"));
+            }
+        }
+    }
+    found
+}
+
+/// Whether a link leads to a generated page, a test function, or a block of a golden script. The
+/// name of a block is the first words of its comment, joined by underscores.
+fn is_test(target: &str) -> bool {
+    let (path, name) = target.split_once('#').unwrap_or((target, ""));
+    let text = fs::read_to_string(docs().join(path)).unwrap_or_default();
+    match path.rsplit('.').next() {
+        Some("md") => text.contains("<!-- Generated."),
+        Some("rs") => text.split("#[test]").skip(1).any(|rest| {
+            let function = rest.split_once("fn ").unwrap_or_default().1;
+            function.starts_with(&format!("{name}("))
+        }),
+        _ => text.lines().any(|line| {
+            let comment = line.strip_prefix("# ").unwrap_or_default().to_lowercase();
+            let words: Vec<&str> = comment
+                .split(|letter: char| !letter.is_alphanumeric())
+                .filter(|word| !word.is_empty())
+                .collect();
+            let wanted: Vec<&str> = name.split('_').collect();
+            words.starts_with(&wanted)
+        }),
+    }
 }
 
 fn find_sources(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {

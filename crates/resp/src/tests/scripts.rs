@@ -274,3 +274,8 @@ fn protocol_errors() {
 fn refusals_and_failures() {
     check("errors.script");
 }
+
+#[test]
+fn differences_from_redis() {
+    check("differences.script");
+}
