@@ -12,8 +12,10 @@
 //!    start. Either file may be the newer one.
 //! 4. A value that is neither known nor an edit may be a new one or an outdated one. The caller
 //!    has to settle that before it records the start, or the next one would take it for known.
+//! 5. After a start that has ended while it applied an edit, any value of that option counts as
+//!    changed. So a return to the old file takes the edit back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -76,6 +78,9 @@ struct Record {
     positions: BTreeMap<String, Position>,
     /// The cluster's latest revision at the end of that start.
     revision: u64,
+    /// The options that a later start has begun to edit, without reaching its end.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    interrupted: BTreeSet<String>,
 }
 
 impl Record {
@@ -156,7 +161,8 @@ impl OwnOptions {
     pub(crate) fn add(&mut self, option: &str, value: Value) {
         if let Some(last) = &self.last {
             let number = number_of(&last.salt, option, &value);
-            let has_changed = Some(number) != self.last_value(option);
+            let has_changed =
+                Some(number) != self.last_value(option) || last.interrupted.contains(option);
             self.has_changed.insert(option.to_owned(), has_changed);
             self.numbers.insert(option.to_owned(), number);
         }
@@ -184,7 +190,8 @@ impl OwnOptions {
 
     /// The options that any earlier start has had.
     pub(crate) fn recorded(&self) -> impl Iterator<Item = &String> {
-        self.last.iter().flat_map(|last| last.positions.keys())
+        let last = self.last.iter();
+        last.flat_map(|last| last.positions.keys().chain(&last.interrupted))
     }
 
     /// `None` if there is no record.
@@ -219,12 +226,25 @@ impl OwnOptions {
         }
     }
 
+    /// Records that this start is about to apply its edits.
+    pub(crate) fn note_edits(&self, history: &History) {
+        let edits = history
+            .changes()
+            .filter(|(_, change)| *change == Change::Edit);
+        let edits = BTreeSet::from_iter(edits.map(|(option, _)| option.clone()));
+        if let Some(mut last) = self.last.clone().filter(|_| !edits.is_empty()) {
+            last.interrupted.extend(edits);
+            store(&last, &self.dir, self.file);
+        }
+    }
+
     /// Places the options in the order of a cluster that has acknowledged this start.
     pub(crate) fn compare(&self, view: &ClusterView) -> History {
         let mut record = self.last.clone().unwrap_or_else(|| Record {
             salt: view.cluster.lineage().to_string(),
             ..Record::default()
         });
+        record.interrupted.clear();
         let mut changes = BTreeMap::new();
         for (option, value) in &self.values {
             let known = self.numbers.get(option).copied();
@@ -462,6 +482,25 @@ mod tests {
         let mut later = record_of(&view);
         assert_eq!(start(&mut earlier, Value::Number(1), &mut view), Unsettled);
         assert_eq!(start(&mut later, Value::Number(1), &mut view), Edit);
+    }
+
+    #[test]
+    fn a_return_to_the_old_value_takes_an_interrupted_edit_back() {
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        view.cluster = ClusterId(7);
+        let mut record = None;
+        start(&mut record, Value::Number(1), &mut view);
+
+        let dir = tempfile::tempdir().unwrap();
+        let load = || OwnOptions::load(dir.path(), "options.json").unwrap();
+        let mut own = load();
+        own.last = record;
+        own.add(OPTION, Value::Number(2));
+        own.note_edits(&own.compare(&view));
+
+        let mut record = load().last;
+        assert_eq!(start(&mut record, Value::Number(1), &mut view), Edit);
+        assert_eq!(start(&mut record, Value::Number(1), &mut view), Known);
     }
 
     #[test]

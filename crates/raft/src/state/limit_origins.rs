@@ -1,8 +1,9 @@
 //! Which size limits the members' options have set, and which a command has.
 //!
 //! The cluster stores the limit of the options. A database with any other limit has it from a
-//! command. One without a limit is *exempt* if a command has removed it, or has left it without
-//! one while the options had one.
+//! command. One without a limit is *exempt* if a command has removed it, or if it has none while
+//! the options or most other databases have one. The latter also holds after a restore, and after
+//! an upgrade from a level without origins.
 //!
 //! **Invariants**
 //!
@@ -10,9 +11,11 @@
 //! 2. An edit makes no database evict more than a command has allowed, except that a single node
 //!    can lower a size. It may always evict less.
 //! 3. A database stays exempt until a command, or [`LimitEdit::Overrule`], gives it a limit.
+//! 4. If `noeviction` removes the limit of a command, later edits still respect that limit.
+
+use std::collections::BTreeMap;
 
 use mds_types::EvictionPolicy;
-use mds_types::database::DatabaseSet;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Response, levels};
@@ -51,30 +54,38 @@ impl LimitEdit {
         }
     }
 
-    /// The new limit of a database that is not exempt. `replaced`: the limit of the old options.
-    fn applied_to(self, present: Limit, replaced: Limit) -> Limit {
-        let Some((own_bytes, own_policy)) = present.filter(|_| present != replaced) else {
-            return self.limit();
-        };
+    /// The new limit of a database to which a command has given the limit `own`. `replaced`: the
+    /// limit of the old options.
+    fn applied_to(self, own: (u64, EvictionPolicy), replaced: Limit) -> Limit {
+        let (own_bytes, own_policy) = own;
         match self {
-            LimitEdit::Overrule(..) => self.limit(),
-            _ if own_policy == EvictionPolicy::NoEviction => present,
-            LimitEdit::LeaveOut => present,
-            LimitEdit::NoEviction => None,
+            _ if own_policy == EvictionPolicy::NoEviction => Some(own),
             LimitEdit::Evict {
                 bytes_max,
                 policy,
                 may_lower,
             } => {
-                if may_lower && policy == own_policy {
+                let is_only_resized = replaced.is_some_and(|(_, old_policy)| old_policy == policy);
+                if policy != own_policy && is_only_resized {
+                    return Some(own);
+                }
+                if policy == own_policy && may_lower {
                     return self.limit();
                 }
                 let is_volatile = policy == EvictionPolicy::Volatile;
                 let policy = if is_volatile { policy } else { own_policy };
                 Some((bytes_max.max(own_bytes), policy))
             }
+            _ => self.limit(),
         }
     }
+}
+
+/// Whether at least half of these databases evict keys.
+pub fn do_most_evict(limits: &[Limit]) -> bool {
+    let policies = limits.iter().flatten().map(|(_, policy)| policy);
+    let evicting = policies.filter(|policy| **policy != EvictionPolicy::NoEviction);
+    2 * evicting.count() >= limits.len()
 }
 
 /// An edit of a member's options.
@@ -87,11 +98,12 @@ pub struct ConfigureLimits {
 }
 
 /// See the module's documentation.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct LimitOrigins {
     /// `None` before the first edit.
     configured: Option<Limit>,
-    exempt: DatabaseSet,
+    /// For databases without a limit: the most that a command has allowed. `None` if it is exempt.
+    allowed: BTreeMap<u8, Limit>,
 }
 
 /// The result of an edit.
@@ -113,22 +125,31 @@ impl LimitOrigins {
     pub fn after(&self, configure: ConfigureLimits, present: &[Limit]) -> EditedLimits {
         let ConfigureLimits { edit, former } = configure;
         let replaced = self.configured_or(former);
+        let are_others_limited = replaced.is_some() || do_most_evict(present);
         let mut limits = Vec::new();
-        let mut exempt = DatabaseSet::default();
-        for (database, present) in (0..=u8::MAX).zip(present) {
-            let is_exempt = present.is_none()
-                && (replaced.is_some() || self.exempt.contains(database))
-                && !matches!(edit, LimitEdit::Overrule(..));
-            if is_exempt {
-                exempt.insert(database);
-                limits.push(None);
-            } else {
-                limits.push(edit.applied_to(*present, replaced));
+        let mut allowed = BTreeMap::new();
+        for (database, &present) in (0..=u8::MAX).zip(present) {
+            let commanded = match present {
+                Some(_) => (present != replaced).then_some(present),
+                None => {
+                    let remembered = self.allowed.get(&database).copied();
+                    remembered.or(are_others_limited.then_some(None))
+                }
+            };
+            let limit = match (commanded, edit) {
+                (None, _) | (_, LimitEdit::Overrule(..)) => edit.limit(),
+                (Some(None), _) => None,
+                (Some(_), LimitEdit::LeaveOut) => present,
+                (Some(Some(own)), _) => edit.applied_to(own, replaced),
+            };
+            if limit.is_none() {
+                allowed.extend(commanded.map(|commanded| (database, commanded)));
             }
+            limits.push(limit);
         }
         let origins = LimitOrigins {
             configured: Some(edit.limit()),
-            exempt,
+            allowed,
         };
         EditedLimits { limits, origins }
     }
@@ -165,17 +186,9 @@ impl ClusterState {
     /// As [`ClusterState::set_bound`], for a command of a user.
     pub(super) fn command_bound(&mut self, database: u8, bytes_max: Option<u64>) -> Response {
         if bytes_max.is_none() && self.level >= levels::SAFE_DEFAULTS {
-            self.declarations.limits.exempt.insert(database);
+            self.declarations.limits.allowed.insert(database, None);
         }
         self.set_bound(database, bytes_max)
-    }
-
-    /// Levels below 16 have no origins. If most databases evict, the others were left out on purpose.
-    pub(super) fn exempt_unlimited_minority(&mut self) {
-        if 2 * self.bounds.len() > self.databases.get().into() {
-            let is_unlimited = |database: &u8| !self.bounds.contains_key(database);
-            self.declarations.limits.exempt = self.databases.all().filter(is_unlimited).collect();
-        }
     }
 }
 
@@ -276,6 +289,30 @@ mod tests {
         assert_eq!(state.limits()[2..4], [Some((200, AllKeys)), None]);
     }
 
+    #[test]
+    fn a_restore_of_most_limits_exempts_the_other_databases() {
+        let mut state = state(levels::SAFE_DEFAULTS);
+        for database in 1..16 {
+            command(&mut state, database, Some((100, AllKeys)));
+        }
+        configure(&mut state, evict(100, AllKeys));
+        assert_eq!(state.limits()[..2], [None, Some((100, AllKeys))]);
+    }
+
+    #[test]
+    fn a_new_size_passes_over_another_policy() {
+        for (policy, other) in [(AllKeys, Volatile), (Volatile, AllKeys)] {
+            let mut state = state(levels::SAFE_DEFAULTS);
+            configure(&mut state, evict(200, policy));
+            command(&mut state, 0, Some((100, other)));
+            configure(&mut state, evict(300, policy));
+            assert_eq!(
+                state.limits()[..2],
+                [Some((100, other)), Some((300, policy))]
+            );
+        }
+    }
+
     #[derive(Clone, Debug)]
     enum Step {
         Command(Limit),
@@ -330,7 +367,7 @@ mod tests {
                 let limits = state.limits();
                 prop_assert_eq!(limits[1], configured);
                 prop_assert!(allowed.is_none_or(|allowed| evicts_no_more(limits[0], allowed)));
-                allowed.take_if(|allowed| allowed.is_some() && limits[0] == configured);
+                allowed.take_if(|_| configured.is_some() && limits[0] == configured);
                 prop_assert!(allowed.is_some() || limits[0] == configured);
             }
         }

@@ -62,7 +62,9 @@ pub use databases::MoreDatabases;
 pub use declarations::{Declaration, Declarations};
 pub use encoding::{StateDecodeError, encoded};
 pub use follower::Follower;
-pub use limit_origins::{ConfigureLimits, EditedLimits, Limit, LimitEdit, LimitOrigins};
+pub use limit_origins::{
+    ConfigureLimits, EditedLimits, Limit, LimitEdit, LimitOrigins, do_most_evict,
+};
 pub use load::{LOAD_CHANGED, LOAD_NOTE_BYTES_MAX, Load};
 pub use mds_types::Quorums;
 pub use member::{MemberStage, MemberView};
@@ -202,9 +204,6 @@ impl ClusterState {
                 let knows_users = |level| level >= levels::USERS;
                 if !knows_users(self.level) && knows_users(*to) && self.is_newborn() {
                     self.access.is_guarded = true;
-                }
-                if self.level < levels::SAFE_DEFAULTS && *to >= levels::SAFE_DEFAULTS {
-                    self.exempt_unlimited_minority();
                 }
                 self.level = self.level.max(*to);
                 Response::Done

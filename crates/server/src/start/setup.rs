@@ -173,6 +173,7 @@ impl ClusterSetup {
             }
         }
 
+        own.note_edits(&history);
         let mut warnings = self.change_users(&mut history, handle, is_alone).await?;
         warnings.extend(plan.apply(limits, &mut history, handle).await?);
         if let Some(events) = self.events {

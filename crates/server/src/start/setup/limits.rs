@@ -4,12 +4,12 @@
 //!
 //! 1. Options begin to evict only when the cluster is created, or by an edit. Releases up to 0.4.0
 //!    accepted a `volatile` policy and evicted nothing, so an upgrade must not delete keys.
-//! 2. Raft [applies an edit](mds_cluster::state::LimitOrigins), and protects what commands have set.
-//!    A node only computes the result beforehand, to name a conflict.
+//! 2. Raft [applies an edit](mds_cluster::state::LimitOrigins), and protects what commands have
+//!    set. A node only computes the result beforehand, to name a conflict.
 //! 3. Below level 16 the cluster cannot remember what commands have set. So an edit that changes a
 //!    limit is a conflict.
 
-use mds_cluster::state::{ConfigureLimits, Limit, LimitEdit, levels};
+use mds_cluster::state::{ConfigureLimits, Limit, LimitEdit, do_most_evict, levels};
 use mds_cluster::{AdminRequest, ClusterView, RingRequest};
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
@@ -28,6 +28,9 @@ const KEPT: &str = "the cluster keeps the size limits of its databases, which di
 const NOT_TURNED_ON: &str = "maxmemory-policy evicts nothing, because only an edit of it \
     turns volatile-lru on: `mydatastore database N --bytes-max SIZE --policy volatile-lru` makes \
     database N evict keys with a TTL";
+
+const STILL_EVICTING: &str = "most databases would go on evicting keys, by limits that these \
+    options have not set";
 
 const NEEDS_LEVEL: &str = "the cluster takes an edit of it only once its upgrade to feature level \
     16 has ended";
@@ -85,7 +88,15 @@ fn is_in_force(limit: Limit, view: &ClusterView) -> bool {
 /// The limit that members' options have had last. `last`: the options of this node's last start.
 fn declared_limit(last: Option<u64>, view: &ClusterView) -> Limit {
     let declared = option_history::latest(&view.declarations, OPTION).or(last);
-    declared.and_then(Limits::decode)?.limit()
+    let declared = declared.and_then(Limits::decode)?;
+    declared
+        .limit()
+        .filter(|_| !was_never_turned_on(declared, view))
+}
+
+/// See the first invariant.
+fn was_never_turned_on(limits: Limits, view: &ClusterView) -> bool {
+    limits.is_volatile && view.bounds.is_empty()
 }
 
 /// The limit that new databases get: the one that options have given most others. `own`: the
@@ -144,12 +155,12 @@ impl Plan {
         Plan::new(ConfigureLimits { edit, former }, view)
     }
 
-    /// For a node without a record, whose file may or may not have had a policy before.
+    /// For a node whose file has no policy, and may be older or newer than the cluster's.
     pub(super) fn of_file_without_limits(view: &ClusterView) -> Plan {
-        if is_in_force(None, view) {
-            return Plan::default();
+        if do_most_evict(&present_limits(view)) {
+            return Plan::refusal(UNSETTLED);
         }
-        Plan::refusal(UNSETTLED)
+        Plan::default()
     }
 
     /// For a node that forms a cluster. Other hosts may have served commands already.
@@ -179,12 +190,14 @@ impl Plan {
             }
             return plan;
         }
-        let Some(given) = limits.filter(|_| change != Change::Known) else {
+        if change == Change::Known {
             return Plan::default();
+        }
+        let Some(given) = limits else {
+            return Plan::of_file_without_limits(view);
         };
-        let was_never_turned_on =
-            change == Change::First && given.is_volatile && view.bounds.is_empty();
-        if was_never_turned_on || is_in_force(given.limit(), view) {
+        let is_left_off = change == Change::First && was_never_turned_on(given, view);
+        if is_left_off || is_in_force(given.limit(), view) {
             return Plan::default();
         }
         Plan::refusal(UNSETTLED)
@@ -202,15 +215,8 @@ impl Plan {
         };
         let former = declared_limit(last, view);
         let configure = ConfigureLimits { edit, former };
-        let overruled = Vec::from_iter(overruled(configure, view).iter().map(u8::to_string));
-        let conflict = (!overruled.is_empty()).then(|| {
-            format!(
-                "the edit would evict keys that a command has protected, in these databases: {}",
-                overruled.join(", ")
-            )
-        });
         Plan {
-            conflict,
+            conflict: conflict_of(configure, view),
             ..Plan::new(configure, view)
         }
     }
@@ -238,7 +244,7 @@ impl Plan {
         }
         Ok(if following == usize::from(view.databases.get()) {
             None
-        } else if limits.is_volatile && view.bounds.is_empty() {
+        } else if was_never_turned_on(limits, &view) {
             Some(NOT_TURNED_ON)
         } else {
             Some(KEPT)
@@ -246,27 +252,32 @@ impl Plan {
     }
 }
 
-/// The databases in which a command keeps the edit from taking effect.
-fn overruled(configure: ConfigureLimits, view: &ClusterView) -> Vec<u8> {
+/// Why an edit would not take its full effect.
+fn conflict_of(configure: ConfigureLimits, view: &ClusterView) -> Option<String> {
+    let origins = &view.declarations.limits;
+    let edited = origins.after(configure, &present_limits(view));
     let LimitEdit::Evict {
         bytes_max, policy, ..
     } = configure.edit
     else {
-        return Vec::new();
+        return do_most_evict(&edited.limits).then(|| STILL_EVICTING.to_owned());
     };
     let wanted = Some((bytes_max, policy));
-    let origins = &view.declarations.limits;
     let replaced = origins.configured_or(configure.former);
     let has_policy = |limit: Limit| limit.is_some_and(|(_, own_policy)| own_policy == policy);
     // A new size does not concern single databases that have another policy.
     let is_only_resized =
         has_policy(replaced) && (is_in_force(replaced, view) || is_in_force(wanted, view));
-    let edited = origins.after(configure, &present_limits(view));
     let limits = view.databases.all().zip(edited.limits);
-    limits
-        .filter(|(_, limit)| *limit != wanted && (has_policy(*limit) || !is_only_resized))
-        .map(|(database, _)| database)
-        .collect()
+    let overruled =
+        limits.filter(|(_, limit)| *limit != wanted && (has_policy(*limit) || !is_only_resized));
+    let overruled = Vec::from_iter(overruled.map(|(database, _)| database.to_string()));
+    (!overruled.is_empty()).then(|| {
+        format!(
+            "the edit would evict keys that a command has protected, in these databases: {}",
+            overruled.join(", ")
+        )
+    })
 }
 
 /// Returns when this node's view shows the edit.
@@ -342,7 +353,7 @@ mod tests {
     }
 
     fn apply(plan: Plan, view: &mut ClusterView) {
-        let origins = view.declarations.limits;
+        let origins = &view.declarations.limits;
         let edited = origins.after(plan.configure.unwrap(), &present_limits(view));
         Arc::make_mut(&mut view.declarations).limits = edited.origins;
         for (database, limit) in plan.changes {
@@ -446,6 +457,23 @@ mod tests {
             assert_eq!(plan, Plan::refusal(NEEDS_LEVEL));
         }
         assert_eq!(edit(None, Some(all_keys(Some(100))), &view).conflict, None);
+    }
+
+    #[test]
+    fn a_deletion_that_would_not_end_the_eviction_is_a_conflict() {
+        let last = Some(all_keys(Some(200)));
+        let conflict = edit(last, None, &cache(3)).conflict;
+        assert_eq!(conflict.as_deref(), Some(STILL_EVICTING));
+        let overtaken = |view| Plan::of(None, Change::Unsettled, None, &view);
+        assert_eq!(overtaken(cache(3)), Plan::refusal(UNSETTLED));
+        assert_eq!(overtaken(cluster(3)), Plan::default());
+    }
+
+    #[test]
+    fn an_edit_turns_on_a_policy_that_an_upgrade_has_left_off() {
+        let last = Some(volatile(Some(100)));
+        let plan = edit(last, Some(volatile(Some(200))), &cluster(3));
+        assert_eq!((plan.changes.len(), plan.conflict), (16, None));
     }
 
     #[test]
