@@ -107,7 +107,7 @@ pub fn database(args: &DatabaseArgs) -> Result<(), Failure> {
         Row {
             limit,
             keys: counted.map(|it| it.totals.keys),
-            bytes: counted.and_then(|it| it.totals.bytes_under(limit.policy)),
+            bytes: counted.and_then(|count| count.totals.bytes_under(limit.policy)),
         }
     });
     let rows: Vec<Row> = rows.collect();

@@ -92,7 +92,8 @@ pub fn inconsistent_without<'a>(
         let survivors = replicas.iter().filter(|node| !lost.contains(node));
         let reports: Vec<_> = survivors.map(&report_of).collect();
         let lost_count = replicas.len() - reports.len();
-        let is_inconsistent = |it: &DatabaseOutlook| it.database == *database && !it.consistent;
+        let is_inconsistent =
+            |outlook: &DatabaseOutlook| outlook.database == *database && !outlook.consistent;
         lost_count >= majority(replicas.len() as u8).into()
             && databases_after_loss(&reports, count)
                 .iter()

@@ -106,7 +106,7 @@ pub(super) async fn set_default(State(app): Shared, body: Bytes) -> Handled {
 
 pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: Bytes) -> Handled {
     let count = app.database.view().databases;
-    let Some(database) = number.parse().ok().filter(|it| count.contains(*it)) else {
+    let Some(database) = number.parse().ok().filter(|number| count.contains(*number)) else {
         let why = format!(
             "there is no database `{}`: the databases are 0 to {}",
             number.escape_debug(),

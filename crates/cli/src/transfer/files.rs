@@ -358,7 +358,8 @@ pub fn has_keys(
         return Ok(true);
     }
     let records = node.records()?;
-    let exists = |keyspace: &Keyspace| keyspace.is_none_or(|it| state.databases.contains(it));
+    let exists =
+        |keyspace: &Keyspace| keyspace.is_none_or(|number| state.databases.contains(number));
     for keyspace in keyspaces.into_iter().filter(exists) {
         if has_prefix(&records, (keyspace, &Bytes::new()), now_ms())? {
             return Ok(true);

@@ -104,7 +104,8 @@ fn load_rest(
         |number| Follower::resume(spool, session, number)?.ok_or_else(|| incomplete(session));
     let followers = (0..count).map(resume).collect::<Result<Vec<_>>>()?;
     session.expect_loaders(count)?;
-    let (mut rules, mut libraries) = (session.rules()?, None);
+    let mut rules = session.rules()?;
+    let mut libraries = None;
     rules.limit_to(&session.records().cluster.state()?);
     for follower in &followers {
         follower.close();

@@ -70,7 +70,7 @@ pub(super) fn read_live<T>(node: &Node, read: impl Fn(&Snapshot<'_>) -> Result<T
     read(&Snapshot {
         databases: state.databases,
         records: &node.records()?,
-        closed: state.load.map(|it| it.keyspaces()).unwrap_or_default(),
+        closed: state.load.map(|load| load.keyspaces()).unwrap_or_default(),
         at_ms: None,
     })
 }

@@ -144,7 +144,8 @@ fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, S
     let pending = acceptor.as_ref().and_then(|it| it.pending());
     let mut records = pending.map(|it| it.writes().to_vec()).unwrap_or_default();
     let (prefix, mut is_last) = (prefix(database), false);
-    let (partition, first) = (reader.partition_of(prefix), Some(before_keys(database)));
+    let partition = reader.partition_of(prefix);
+    let first = Some(before_keys(database));
     let mut pages = reader.pages(partition, first, 1_024, PAGE_BYTES_MAX);
     let (mut keys, mut count, mut bytes) = (Vec::new(), 0, 0);
     loop {
@@ -159,7 +160,8 @@ fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, S
             return Ok(Some(keys));
         };
         records = page?;
-        let is_beyond = |it: &Record| it.key[..] > prefix[..] && !it.key.starts_with(prefix);
+        let is_beyond =
+            |record: &Record| record.key[..] > prefix[..] && !record.key.starts_with(prefix);
         is_last = records.last().is_some_and(is_beyond);
     }
 }

@@ -77,7 +77,7 @@ fn named(keyspaces: &[Keyspace]) -> String {
     let databases = match numbers.len() {
         0 => None,
         1 => Some(format!("database {}", numbers[0])),
-        _ if (0..BASE_DATABASES).all(|it| keyspaces.contains(&Some(it))) => {
+        _ if (0..BASE_DATABASES).all(|number| keyspaces.contains(&Some(number))) => {
             Some("all databases".to_owned())
         }
         _ => Some(format!("databases {}", numbers.join(", "))),

@@ -90,10 +90,10 @@ impl Observation {
         let gained = self
             .sequenced
             .iter()
-            .filter(|it| !before.sequenced.contains(*it));
+            .filter(|database| !before.sequenced.contains(*database));
         let gained = DatabaseSet::from_iter(gained);
         if !gained.is_empty() && self.view.members.len() > 1 {
-            let numbers = Vec::from_iter(gained.iter().map(|it| it.to_string())).join(", ");
+            let numbers = Vec::from_iter(gained.iter().map(|number| number.to_string())).join(", ");
             let plural = if gained.len() > 1 { "s" } else { "" };
             let predicate = format!("took over database{plural} {numbers}");
             events.push(self.about(me, "takeover", &predicate));

@@ -43,7 +43,8 @@ pub(crate) fn holds_load(view: &ClusterView, partition: PartitionId, count: u16)
     load.filter(|_| view.load_prefixes.is_empty())
         .is_some_and(|load| {
             let mut loading = load.databases.iter();
-            load.includes(None) || loading.any(|it| partition_of(prefix(it), count) == partition)
+            load.includes(None)
+                || loading.any(|number| partition_of(prefix(number), count) == partition)
         })
 }
 
@@ -106,7 +107,11 @@ pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
         Op::Scan { after, .. } => {
             let database = match after {
                 None => None,
-                Some(after) => Some(load.databases.iter().find(|it| before_keys(*it) == after)?),
+                Some(after) => Some(
+                    load.databases
+                        .iter()
+                        .find(|number| before_keys(*number) == after)?,
+                ),
             };
             load.includes(database).then_some(database)?
         }

@@ -473,7 +473,7 @@ impl Layers {
 
     /// Whether a batch may have given a key elements after a command found none.
     pub(crate) fn has_batch_changed(&self, key: &[u8], seen: Version) -> bool {
-        let database = database_of(key).map(|it| &self.sequencers.databases[it]);
+        let database = database_of(key).map(|number| &self.sequencers.databases[number]);
         database.is_some_and(|it| it.replica.has_changed_since(key, seen))
     }
 

@@ -143,7 +143,9 @@ impl Keyspaces {
 
     /// Whether it has a database. `None` stands for the keys of the Cluster port.
     pub fn includes(self, database: Option<u8>) -> bool {
-        database.map_or(self.has_cluster_port, |it| self.databases.contains(it))
+        database.map_or(self.has_cluster_port, |number| {
+            self.databases.contains(number)
+        })
     }
 
     /// Whether a stored key belongs to one of them.
@@ -221,7 +223,7 @@ impl fmt::Display for Token {
         bytes.put_u32(u32::from(loading.base_bits()) | flags);
         put_list(&mut bytes, loading);
         bytes.put_u8(base_flushes.len() as u8);
-        base_flushes.iter().for_each(|it| bytes.put_u64(*it));
+        base_flushes.iter().for_each(|flush| bytes.put_u64(*flush));
         put_list(&mut bytes, flushed);
         for database in flushed.others() {
             bytes.put_u64(self.flushes[usize::from(database)]);

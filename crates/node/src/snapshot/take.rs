@@ -344,7 +344,9 @@ impl Taking {
             .keys()
             .filter_map(|(_, it)| u8::try_from(*it).ok());
         let database_count = pinned.fold(core.view.databases, DatabaseCount::including);
-        let databases = database_count.all().map(|it| (it, slot_of_database(it)));
+        let databases = database_count
+            .all()
+            .map(|number| (number, slot_of_database(number)));
         let databases = databases.map(|(it, slot)| (it, partition_of_slot(slot, count)));
         let databases: Vec<(u8, PartitionId)> = databases.collect();
         // A load may have begun or ended during the hold, or another may have taken its place.

@@ -133,7 +133,8 @@ fn scan_page(reader: &StoreReader, query: &CacheQuery) -> Result<CachePage, Stor
         Some(until) => key > until,
         None => key[..] > prefix[..] && !key.starts_with(prefix),
     };
-    let (partition, limits) = (reader.partition_of(prefix), (READ_RECORDS, PAGE_BYTES_MAX));
+    let partition = reader.partition_of(prefix);
+    let limits = (READ_RECORDS, PAGE_BYTES_MAX);
     let (mut page, mut after) = (CachePage::default(), query.after.clone());
     while page.keys.len() < PAGE_KEYS && page.records < PAGE_RECORDS && page.bytes < PAGE_BYTES {
         let (records, has_more) = reader.readable_page(partition, Some(&after), limits)?;

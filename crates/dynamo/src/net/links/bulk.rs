@@ -34,7 +34,11 @@ fn order_of(message: &Message) -> Order {
         Get(_) | GetReply(_) | Put(_) | Relay(_) | PutReply(_) | Ping(_) | Pong(_)
         | LargeTransfer(_) => None,
         Message::StreamReply(_) => Some(COPIES),
-        _ => Some(message.database().map_or(OTHERS, |it| it as usize % OTHERS)),
+        _ => Some(
+            message
+                .database()
+                .map_or(OTHERS, |number| number as usize % OTHERS),
+        ),
     }
 }
 
