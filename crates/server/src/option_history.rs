@@ -13,7 +13,7 @@
 //! 4. A value that is neither known nor an edit may be a new one or an outdated one. The caller
 //!    has to settle that before it records the start, or the next one would take it for known.
 //! 5. After a start that has ended while it applied an edit, any value of that option counts as
-//!    changed. So a return to the old file takes the edit back.
+//!    changed. So a return to the old file takes the edit back, or is a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -312,6 +312,14 @@ impl History {
     /// Keeps the value out of the cluster's order, because it has never been in force.
     pub(crate) fn withhold(&mut self, option: &str) {
         self.changes.remove(option);
+    }
+
+    /// Has the cluster record a value together with the options, unless it has one of that name.
+    pub(crate) fn declare_also(&mut self, name: &str, value: u64) {
+        let revision = None;
+        let position = Position { value, revision };
+        self.record.positions.insert(name.to_owned(), position);
+        self.set_change(name, Change::First);
     }
 
     /// The edits, and the values that the cluster has no record of.

@@ -17,7 +17,7 @@ use mds_protocol::Placement;
 use mds_runtime::{Count, CountScope, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
 use mds_tls::Keyring;
 use mds_types::{Epoch, NodeId, PartitionId, RequestId};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::blockers::BlockedSince;
 use super::epochs::EpochsReport;
@@ -34,12 +34,16 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(5);
 pub const RESTARTING_FOR_INIT: &str =
     "this node is restarting without the unused cluster that `start` has created: repeat init";
 
+/// How long `init` waits for the node to apply its options.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A running node.
 pub struct RunningNode {
     handle: NodeHandle,
     blocked_since: BlockedSince,
     epoch_times: Arc<Mutex<EpochTimes>>,
     restart_for_init: Option<Arc<Notify>>,
+    is_set_up: watch::Receiver<bool>,
     keyring: Option<Arc<Keyring>>,
 }
 
@@ -56,6 +60,7 @@ impl RunningNode {
             blocked_since,
             epoch_times,
             restart_for_init: None,
+            is_set_up: watch::channel(true).1,
             keyring,
         }
     }
@@ -63,6 +68,12 @@ impl RunningNode {
     /// Makes `init` on an unused cluster ask for a restart, instead of refusing.
     pub fn with_restart_for_init(mut self, restart: Option<Arc<Notify>>) -> RunningNode {
         self.restart_for_init = restart;
+        self
+    }
+
+    /// Makes `init` wait until the node has applied its options to the new cluster.
+    pub fn with_setup(mut self, is_set_up: watch::Receiver<bool>) -> RunningNode {
+        self.is_set_up = is_set_up;
         self
     }
 
@@ -122,6 +133,9 @@ impl Database for RunningNode {
                     // Born is born; that this node serves at once is only a courtesy.
                     let serving = until_serving(self.handle.clone());
                     let _ = tokio::time::timeout(SERVING_TIMEOUT, serving).await;
+                    let mut is_set_up = self.is_set_up.clone();
+                    let set_up = async { is_set_up.wait_for(|is_done| *is_done).await.is_ok() };
+                    let _ = tokio::time::timeout(SETUP_TIMEOUT, set_up).await;
                     Ok(())
                 }
                 Some(Err(error)) => Err(error.into()),

@@ -65,15 +65,13 @@ impl LimitEdit {
                 policy,
                 may_lower,
             } => {
-                let is_only_resized = replaced.is_some_and(|(_, old_policy)| old_policy == policy);
-                if policy != own_policy && is_only_resized {
-                    return Some(own);
-                }
                 if policy == own_policy && may_lower {
                     return self.limit();
                 }
-                let is_volatile = policy == EvictionPolicy::Volatile;
-                let policy = if is_volatile { policy } else { own_policy };
+                let is_volatile = |policy| policy == EvictionPolicy::Volatile;
+                let was_volatile = replaced.is_some_and(|(_, old_policy)| is_volatile(old_policy));
+                let is_confined = is_volatile(policy) && !was_volatile;
+                let policy = if is_confined { policy } else { own_policy };
                 Some((bytes_max.max(own_bytes), policy))
             }
             _ => self.limit(),
@@ -300,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_size_passes_over_another_policy() {
+    fn a_new_size_raises_the_limit_of_a_command_and_keeps_its_policy() {
         for (policy, other) in [(AllKeys, Volatile), (Volatile, AllKeys)] {
             let mut state = state(levels::SAFE_DEFAULTS);
             configure(&mut state, evict(200, policy));
@@ -308,7 +306,7 @@ mod tests {
             configure(&mut state, evict(300, policy));
             assert_eq!(
                 state.limits()[..2],
-                [Some((100, other)), Some((300, policy))]
+                [Some((300, other)), Some((300, policy))]
             );
         }
     }

@@ -239,7 +239,8 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let begins_anew = config.on_removed == OnRemoved::Rejoin;
     let init = Arc::new(Notify::new());
     let yields = startup.as_ref().is_some_and(|it| it.yields_to_init);
-    let database = RunningNode::new(handle.clone(), tls.keyring.clone());
+    let (is_set_up, setup) = watch::channel(startup.is_none());
+    let database = RunningNode::new(handle.clone(), tls.keyring.clone()).with_setup(setup);
     let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
     let openness = secrecy::warn_of_openness(effective.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
@@ -306,7 +307,12 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         let startup = async {
             match startup {
                 Some(startup) => {
-                    (startup.task)(handle.clone(), routes, ClientGate { is_open, reason }).await
+                    let gate = ClientGate {
+                        is_open,
+                        reason,
+                        is_set_up,
+                    };
+                    (startup.task)(handle.clone(), routes, gate).await
                 }
                 None => std::future::pending().await,
             }

@@ -59,9 +59,16 @@ pub(crate) struct ClientGate {
     pub(super) is_open: watch::Sender<bool>,
     /// Why it stays closed. While this is empty, HTTP clients wait.
     pub(super) reason: watch::Sender<String>,
+    /// Whether the node has applied or refused its options.
+    pub(super) is_set_up: watch::Sender<bool>,
 }
 
 impl ClientGate {
+    /// Lets `init` return. A command behind it must not be overtaken by the options.
+    pub(crate) fn finish_setup(&self) {
+        self.is_set_up.send_replace(true);
+    }
+
     /// Tells the log, HTTP clients and the service manager why the node admits no clients. The
     /// service counts as started, since the wait may be for hosts that are started after it.
     pub(crate) fn explain(&self, reason: &str) {

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::first_load::{FirstLoad, Loaded};
 use super::home::Membership;
 use super::role::Role;
-use super::setup::{ClusterSetup, Outcome};
+use super::setup::{self, ClusterSetup, Outcome};
 use super::{admission, banner, default_keyspace, home};
 use crate::config::NodeConfig;
 use crate::option_history::OwnOptions;
@@ -30,6 +30,9 @@ const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long clients are kept waiting for a step of the setup that other members can delay.
 const SETUP_PATIENCE: Duration = Duration::from_secs(5);
+
+/// How long a node waits after `init` for the first one, which may have failed or run `serve`.
+const FIRST_NODE_PATIENCE: Duration = Duration::from_secs(15);
 
 const DATABASES_LATER: &str = "the setting databases takes effect once the cluster has feature \
     level 16, and no import, handover, ring change or repair is in progress";
@@ -105,8 +108,13 @@ impl Launch {
         let is_founder = matches!(self.role, Role::Create(_) | Role::JoinOrForm(..))
             && view.topology.version.0 == 1
             && view.standing == MemberState::Active;
-        if is_founder {
-            let _ = timeout(SETUP_PATIENCE, until(&mut handle, |it| it.level >= level)).await;
+        let is_forming = self.own_options.is_new && setup::is_on_first_ring(&view);
+        if is_founder || is_forming {
+            let is_raised = |view: &ClusterView| view.level >= level;
+            let _ = timeout(SETUP_PATIENCE, until(&mut handle, is_raised)).await;
+        }
+        if is_forming && !is_founder {
+            let _ = timeout(FIRST_NODE_PATIENCE, until(&mut handle, setup::is_own_turn)).await;
         }
         if self.role != Role::Serve {
             let chosen = default_keyspace::choose(handle.clone(), routes.clone(), is_founder);
@@ -134,7 +142,9 @@ impl Launch {
         let outcome = self
             .setup
             .apply(&self.own_options, &mut handle, dir, is_founder);
-        let mut warnings = match outcome.await? {
+        let outcome = outcome.await?;
+        gate.finish_setup();
+        let mut warnings = match outcome {
             Outcome::Applied(warnings) => warnings,
             // The cluster has just begun to count on this node, perhaps for its quorums.
             Outcome::Refused(why) if self.own_options.is_new => {

@@ -8,6 +8,8 @@
 //! 2. Any other value that is not in force is a *conflict*, and so is an edit that would undo
 //!    what a command has changed. No option is ignored in any other way.
 //! 3. A start with a conflict changes and records nothing, unless the user has said what is to win.
+//! 4. After `init`, one node applies its options first. The others wait for that, and then compare
+//!    theirs as any new node does.
 
 mod databases;
 mod limits;
@@ -19,7 +21,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use mds_cluster::state::EventSetting;
+use mds_cluster::state::{EventSetting, levels};
 use mds_cluster::{ClusterView, MemberState};
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
@@ -27,7 +29,7 @@ use mds_types::NodeId;
 
 pub(crate) use self::databases::add_databases;
 use self::limits::{Limits, Plan};
-use crate::option_history::{Change, History, OwnOptions, Value};
+use crate::option_history::{self, Change, History, OwnOptions, Value};
 use crate::serve::cluster_settings;
 
 /// The options of the node's last start.
@@ -36,6 +38,9 @@ const RECORD_FILE: &str = "declared-options.json";
 /// How often, and how far apart, a member tries to make a change. Its peers may start later.
 const ATTEMPTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
+
+/// Declared with the options of the first node that applies any.
+const FIRST_START: &str = "first start";
 
 const UNSETTLED: &str =
     "the cluster has another value, and the node cannot tell which is the newer";
@@ -124,14 +129,17 @@ impl ClusterSetup {
         let view = handle.view();
         let is_alone = is_founder || limits::has_always_been_alone(&view);
         let mut history = own.compare(&view);
+        let is_first = own.is_new && is_on_first_ring(&view) && !has_options(&view);
+        if is_founder || is_first {
+            history.declare_also(FIRST_START, 1);
+        }
         if let Some(events) = self.events.filter(|_| !own.has_record()) {
             cluster_settings::use_old_record(events, &mut history, &view);
         }
 
         let limits = self.limits();
         let change = history.change(limits::OPTION);
-        let is_first = own.is_new && change == Change::First && is_on_first_ring(&view);
-        let mut plan = if is_founder || is_first {
+        let mut plan = if is_founder || is_first && change == Change::First {
             Plan::of_first_start(limits, &view)
         } else if limits.is_none() && self.has_file && !own.has_record() {
             Plan::of_file_without_limits(&view)
@@ -213,8 +221,19 @@ fn refusal(conflicts: &BTreeMap<String, String>) -> String {
 }
 
 /// Whether the node has taken part in forming the cluster, with other hosts or by `init`.
-fn is_on_first_ring(view: &ClusterView) -> bool {
+pub(super) fn is_on_first_ring(view: &ClusterView) -> bool {
     view.topology.version.0 == 1 && view.standing == MemberState::Active
+}
+
+/// Whether a node has applied its options since the cluster was created.
+fn has_options(view: &ClusterView) -> bool {
+    option_history::latest(&view.declarations, FIRST_START).is_some()
+}
+
+/// Whether a new node of the first ring need not wait for another to apply its options.
+pub(super) fn is_own_turn(view: &ClusterView) -> bool {
+    let first = view.topology.members.iter().map(|member| member.node).min();
+    first == Some(view.me) || has_options(view) || view.level < levels::SAFE_DEFAULTS
 }
 
 async fn change(handle: &NodeHandle, what: &str, errand: Errand) -> Result<(), String> {
@@ -259,7 +278,7 @@ mod tests {
             info: MemberInfo::default(),
             stage: MemberStage::Active,
         };
-        view.level = mds_cluster::state::levels::SAFE_DEFAULTS;
+        view.level = levels::SAFE_DEFAULTS;
         view.members = (0..members)
             .map(|id| (NodeId(id), member.clone()))
             .collect();

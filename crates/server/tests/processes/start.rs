@@ -337,6 +337,26 @@ fn the_nodes_that_init_forms_apply_their_users_below_level_16() {
 }
 
 #[test]
+fn init_returns_when_the_options_of_one_node_are_in_force() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let nodes = [15, 16];
+    drop(nodes.map(|node| fresh(root, node)));
+    let seeds = nodes.map(|node| address(node, 9101)).join(",");
+    let running = nodes.map(|node| {
+        let size = format!("{node}00mb");
+        let more = ["--maxmemory", &size, "--maxmemory-policy", "allkeys-lru"];
+        configured_with(root, node, &seeds, &more)
+    });
+    let (code, said) = ask(15, &["init", "--nodes", "2", "--wait-s", "60"]);
+    assert_eq!(code, 0, "{said}");
+    let (_, said) = ask(15, &["database", "3"]);
+    assert!(said.contains("allkeys-lru"), "{said}");
+    let is_refused = |node: &&Node| node.logged().contains("`maxmemory` conflicts with");
+    eventually(|| running.iter().filter(is_refused).count() == 1);
+}
+
+#[test]
 fn init_replaces_an_unused_cluster_and_never_one_with_data() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();

@@ -29,9 +29,6 @@ const NOT_TURNED_ON: &str = "maxmemory-policy evicts nothing, because only an ed
     turns volatile-lru on: `mydatastore database N --bytes-max SIZE --policy volatile-lru` makes \
     database N evict keys with a TTL";
 
-const STILL_EVICTING: &str = "most databases would go on evicting keys, by limits that these \
-    options have not set";
-
 const NEEDS_LEVEL: &str = "the cluster takes an edit of it only once its upgrade to feature level \
     16 has ended";
 
@@ -256,11 +253,21 @@ impl Plan {
 fn conflict_of(configure: ConfigureLimits, view: &ClusterView) -> Option<String> {
     let origins = &view.declarations.limits;
     let edited = origins.after(configure, &present_limits(view));
+    let naming = |reason: &str, is_named: &dyn Fn(Limit) -> bool| {
+        let limits = view.databases.all().zip(&edited.limits);
+        let named = limits.filter(|(_, limit)| is_named(**limit));
+        let named = Vec::from_iter(named.map(|(database, _)| database.to_string()));
+        (!named.is_empty()).then(|| format!("{reason}, in these databases: {}", named.join(", ")))
+    };
     let LimitEdit::Evict {
         bytes_max, policy, ..
     } = configure.edit
     else {
-        return do_most_evict(&edited.limits).then(|| STILL_EVICTING.to_owned());
+        let evicts = |limit: Limit| limit.is_some_and(|(_, own)| own != EvictionPolicy::NoEviction);
+        return naming(
+            "limits that a command has set would go on evicting keys",
+            &evicts,
+        );
     };
     let wanted = Some((bytes_max, policy));
     let replaced = origins.configured_or(configure.former);
@@ -268,16 +275,11 @@ fn conflict_of(configure: ConfigureLimits, view: &ClusterView) -> Option<String>
     // A new size does not concern single databases that have another policy.
     let is_only_resized =
         has_policy(replaced) && (is_in_force(replaced, view) || is_in_force(wanted, view));
-    let limits = view.databases.all().zip(edited.limits);
-    let overruled =
-        limits.filter(|(_, limit)| *limit != wanted && (has_policy(*limit) || !is_only_resized));
-    let overruled = Vec::from_iter(overruled.map(|(database, _)| database.to_string()));
-    (!overruled.is_empty()).then(|| {
-        format!(
-            "the edit would evict keys that a command has protected, in these databases: {}",
-            overruled.join(", ")
-        )
-    })
+    let is_overruled = |limit| limit != wanted && (has_policy(limit) || !is_only_resized);
+    naming(
+        "the edit would evict keys that a command has protected",
+        &is_overruled,
+    )
 }
 
 /// Returns when this node's view shows the edit.
@@ -462,8 +464,13 @@ mod tests {
     #[test]
     fn a_deletion_that_would_not_end_the_eviction_is_a_conflict() {
         let last = Some(all_keys(Some(200)));
-        let conflict = edit(last, None, &cache(3)).conflict;
-        assert_eq!(conflict.as_deref(), Some(STILL_EVICTING));
+        assert_eq!(overruled(&edit(last, None, &cache(3))).len(), 16);
+        let mut view = cache(3);
+        view.bounds.insert(0, 200);
+        assert_eq!(
+            overruled(&edit(Some(all_keys(Some(100))), None, &view)),
+            [0]
+        );
         let overtaken = |view| Plan::of(None, Change::Unsettled, None, &view);
         assert_eq!(overtaken(cache(3)), Plan::refusal(UNSETTLED));
         assert_eq!(overtaken(cluster(3)), Plan::default());
