@@ -176,9 +176,20 @@ struct Step {
     id: u32,
     /// The previous states of the cells that have changed since, by their indexes, oldest first.
     before: Vec<(usize, Cell)>,
+    /// The cells from this index on need no previous state. A rollback drops them, and the source
+    /// supplies their keys again.
+    first_droppable: usize,
+    keys_found: usize,
     changes: u64,
     messages: usize,
     was_flushed: bool,
+}
+
+impl Step {
+    /// Whether it has to keep this state of a cell before that changes.
+    fn lacks(&self, index: usize, cell: &Cell) -> bool {
+        index < self.first_droppable && cell.saved_in != self.id
+    }
 }
 
 /// A pub/sub message from a script, or a keyspace event.
@@ -664,6 +675,11 @@ impl WorkingSet {
         self.steps.push(Step {
             id: self.steps_begun,
             before: Vec::new(),
+            first_droppable: match self.source {
+                Some(_) => self.cells.len(),
+                None => usize::MAX,
+            },
+            keys_found: self.keys_found,
             changes: self.changes,
             messages: self.messages.len(),
             was_flushed: self.is_flushed(),
@@ -676,24 +692,29 @@ impl WorkingSet {
             return;
         };
         if !is_kept {
-            self.changes = step.changes;
-            self.messages.truncate(step.messages);
-        }
-        if !is_kept {
-            for (index, cell) in step.before.into_iter().rev() {
-                self.cells[index] = cell;
-            }
+            self.roll_back(step);
         } else if let Some(outer) = self.steps.last_mut() {
             for (index, cell) in step.before {
                 self.cells[index].saved_in = outer.id;
-                if cell.saved_in != outer.id {
+                if outer.lacks(index, &cell) {
                     outer.before.push((index, cell));
                 }
             }
         }
-        if !is_kept && !step.was_flushed {
+    }
+
+    fn roll_back(&mut self, step: Step) {
+        self.changes = step.changes;
+        self.messages.truncate(step.messages);
+        for (index, cell) in step.before.into_iter().rev() {
+            self.cells[index] = cell;
+        }
+        if !step.was_flushed {
             self.undo_flush();
         }
+        self.cells.truncate(step.first_droppable);
+        self.cells_taken = self.cells_taken.min(step.first_droppable);
+        self.keys_found = step.keys_found;
     }
 
     /// Sets who counts the receivers of messages.
@@ -757,7 +778,7 @@ impl WorkingSet {
             return Err(OUT_OF_MEMORY.into());
         }
         let (before, keys_max) = self.key_limit;
-        if self.cells.len() - before > keys_max {
+        if self.cells.len().saturating_sub(before) > keys_max {
             return Err(self.over_limit(format!("ERR more than {keys_max} keys are used")));
         }
         let is_write = row.is_write(words);
@@ -886,11 +907,7 @@ impl WorkingSet {
 
     fn cell_at(&mut self, index: usize) -> &mut Cell {
         let cell = &mut self.cells[index];
-        if let Some(step) = self
-            .steps
-            .last_mut()
-            .filter(|step| step.id != cell.saved_in)
-        {
+        if let Some(step) = self.steps.last_mut().filter(|step| step.lacks(index, cell)) {
             step.before.push((index, cell.clone()));
             cell.saved_in = step.id;
         }

@@ -29,7 +29,6 @@ pub(super) struct BeforeFlush {
     source: Option<Rc<dyn Source>>,
     catalog: Option<Arc<Catalog>>,
     cells: usize,
-    keys_found: usize,
     flushall: Option<u64>,
 }
 
@@ -71,10 +70,10 @@ impl WorkingSet {
             source: self.source.replace(Rc::new(Empty)),
             catalog: self.search.found.take(),
             cells: self.cells.len(),
-            keys_found: std::mem::take(&mut self.keys_found),
             flushall,
         });
         before.flushall = before.flushall.or(flushall);
+        self.keys_found = 0;
         for index in 0..self.cells.len() {
             let entry = self.cells.get_index(index);
             if entry.is_some_and(|(key, _)| !is_page(key) || is_index_key(key)) {
@@ -107,7 +106,6 @@ impl WorkingSet {
         };
         self.source = before.source;
         self.search.found = before.catalog;
-        self.keys_found = before.keys_found;
         // The later keys were never read from the source.
         self.cells.truncate(before.cells);
         self.cells_taken = self.cells_taken.min(before.cells);

@@ -249,6 +249,45 @@ mod tests {
     }
 
     #[test]
+    fn a_savepoint_keeps_no_copy_of_what_the_source_has() {
+        let (mut db, store) = limited();
+        db.begin_step();
+        run(&mut db, &format!("UNLINK{}", keys("k"))).unwrap();
+        assert!(db.steps[0].before.is_empty());
+        assert_eq!(store.live.load(Relaxed), 0);
+        db.end_step(false);
+        assert_eq!(db.keys_gained(), 0);
+        assert_eq!(run(&mut db, "GETRANGE k50 0 2"), Ok(Reply::text("k50")));
+        assert!(db.into_results().all(|(_, stored)| stored.is_none()));
+    }
+
+    #[test]
+    fn nested_savepoints_undo_only_their_own_changes_of_found_keys() {
+        for (is_inner_kept, is_outer_kept, deleted) in [
+            (true, true, "k1 k2 k3 k4"),
+            (false, true, "k2"),
+            (true, false, ""),
+            (false, false, ""),
+        ] {
+            let (mut db, _) = limited();
+            run(&mut db, "EXISTS k1").unwrap();
+            db.begin_step();
+            run(&mut db, "DEL k2").unwrap();
+            run(&mut db, "EXISTS k3").unwrap();
+            db.begin_step();
+            run(&mut db, "DEL k1 k3 k4").unwrap();
+            db.end_step(is_inner_kept);
+            db.end_step(is_outer_kept);
+            let deleted = Vec::from_iter(deleted.split_whitespace());
+            assert_eq!(-db.keys_gained(), deleted.len() as i64);
+            let existing = run(&mut db, "EXISTS k1 k2 k3 k4");
+            assert_eq!(existing, Ok(Reply::length(4 - deleted.len())));
+            let written = db.into_results().filter(|(_, stored)| stored.is_some());
+            assert_eq!(Vec::from_iter(written.map(|(key, _)| key)), deleted);
+        }
+    }
+
+    #[test]
     fn values_count_towards_the_limit_as_they_are_read() {
         let (mut db, store) = limited();
         drop(run(&mut db, &format!("MGET{}", keys("k"))));
