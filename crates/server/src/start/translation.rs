@@ -107,7 +107,10 @@ pub(super) fn translate(
     effective: &mut Effective,
 ) -> Result<Translation, String> {
     let mut translator = Translator {
-        last: directives.iter().map(|one| (&*one.name, one)).collect(),
+        last: directives
+            .iter()
+            .map(|one| (current_name(&one.name), one))
+            .collect(),
         effective,
         result: Translation::default(),
         unused: BTreeMap::new(),
@@ -122,6 +125,15 @@ pub(super) fn translate(
     translator.safeguards()?;
     translator.users(directives)?;
     Ok(translator.finish())
+}
+
+/// Redis takes an old name of a directive for the same setting, so the later of the two counts.
+fn current_name(name: &str) -> &str {
+    match name {
+        "lua-time-limit" => "busy-reply-threshold",
+        "min-slaves-to-write" => "min-replicas-to-write",
+        name => name,
+    }
 }
 
 struct Translator<'a> {
@@ -418,12 +430,9 @@ impl<'a> Translator<'a> {
             text.parse::<u8>()
                 .map_err(|_| "expected a number from 0 to 255".to_owned())
         };
-        let replicas = self
-            .parsed("min-replicas-to-write", count)?
-            .or(self.parsed("min-slaves-to-write", count)?);
+        let replicas = self.parsed("min-replicas-to-write", count)?;
         let ms = |text: &str| text.parse().map_err(|_| "expected milliseconds".to_owned());
-        self.effective.redis.busy_reply_threshold_ms =
-            (self.parsed("busy-reply-threshold", ms)?).or(self.parsed("lua-time-limit", ms)?);
+        self.effective.redis.busy_reply_threshold_ms = self.parsed("busy-reply-threshold", ms)?;
         let is_off = |name| {
             self.get(name)
                 .is_some_and(|directive| directive.values == ["0"])

@@ -132,6 +132,11 @@ fn number(
     range: RangeInclusive<i64>,
     apply: impl FnOnce(&mut Shared, i64) + 'static,
 ) -> Parsed {
+    let number = within(text, range)?;
+    local(move |shared| apply(shared, number))
+}
+
+fn within(text: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
     let number = integer(text.as_bytes()).ok_or("argument couldn't be parsed into an integer")?;
     if !range.contains(&number) {
         let (least, most) = range.into_inner();
@@ -139,7 +144,7 @@ fn number(
             "argument must be between {least} and {most} inclusive"
         ));
     }
-    local(move |shared| apply(shared, number))
+    Ok(number)
 }
 
 /// Bytes in Redis' units: `k` is 1,000 and `kb` is 1,024.
@@ -176,10 +181,8 @@ fn maxclients(call: &Call<'_>, text: &str) -> Parsed {
 }
 
 fn script_time(_: &Call<'_>, text: &str) -> Parsed {
-    let ms = text
-        .parse()
-        .map_err(|_| "argument couldn't be parsed into an integer")?;
-    Ok(Change::ScriptTime(ms))
+    let ms = within(text, 0..=i64::MAX)?;
+    Ok(Change::ScriptTime(ms.cast_unsigned()))
 }
 
 fn policy(_: &Call<'_>, text: &str) -> Parsed {

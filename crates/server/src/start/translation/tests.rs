@@ -39,6 +39,21 @@ fn every_directive_is_used_or_reported() {
 }
 
 #[test]
+fn the_later_of_two_names_of_a_directive_counts() {
+    for text in [
+        "busy-reply-threshold 6000\nlua-time-limit 9000\n\
+         min-replicas-to-write 1\nmin-slaves-to-write 2",
+        "lua-time-limit 6000\nbusy-reply-threshold 9000\n\
+         min-slaves-to-write 1\nmin-replicas-to-write 2",
+    ] {
+        let mut effective = Effective::unchecked(&ConfigFlags::default(), &|_| None).unwrap();
+        translate(&parse(text, "redis.conf").unwrap(), &mut effective).unwrap();
+        assert_eq!(effective.redis.busy_reply_threshold_ms, Some(9_000));
+        assert_eq!(effective.redis.replicas_min, 2);
+    }
+}
+
+#[test]
 fn a_native_flag_or_variable_overrides_the_file() {
     let env = |name: &str| (name == "MYDATASTORE_DATA_DIR").then(|| "/data".to_owned());
     let mut effective = Effective::unchecked(&ConfigFlags::default(), &env).unwrap();
