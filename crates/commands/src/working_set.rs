@@ -22,6 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
+use mds_types::database::DatabaseCount;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, Record, Version};
@@ -262,6 +263,8 @@ pub struct WorkingSet {
     growth: Growth,
     /// Why commands may not add data, if they may not.
     pub shortage: Shortage,
+    /// The databases of the cluster.
+    pub databases: DatabaseCount,
     random: SplitMix64,
     reader: PageReader,
     sizes: Sizes,
@@ -314,6 +317,7 @@ impl WorkingSet {
             is_load: false,
             growth: Growth::Allowed,
             shortage: Shortage::Disk,
+            databases: DatabaseCount::BASE,
             random: SplitMix64::new(seed),
             reader: PageReader::default(),
             sizes: Sizes::default(),

@@ -17,7 +17,7 @@ use mds_commands::{
     Audience, Events, Found, Growth, PageCache, Published, Reply, Shortage, Sizes, Source, Stored,
     WorkingSet, is_in_pages,
 };
-use mds_types::database::{client_key, database_of, key_in};
+use mds_types::database::{DatabaseCount, client_key, database_of, key_in};
 use mds_types::{Record, Version};
 
 use crate::{Allowance, Program};
@@ -52,6 +52,8 @@ pub struct Environment {
     pub growth: Growth,
     /// See `growth`.
     pub shortage: Shortage,
+    /// The databases of the cluster.
+    pub databases: DatabaseCount,
 }
 
 impl Environment {
@@ -63,6 +65,7 @@ impl Environment {
         }
         db.set_growth(self.growth);
         db.shortage = self.shortage;
+        db.databases = self.databases;
         db.limit_memory(pages);
         db.tell(self.events, database.unwrap_or(0));
         db
@@ -266,6 +269,7 @@ mod tests {
             events: Events::default(),
             growth: Growth::Allowed,
             shortage: Shortage::Disk,
+            databases: DatabaseCount::BASE,
         };
         let keys = [key_in(3, b"k")];
         let record = Record {

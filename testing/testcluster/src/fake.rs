@@ -178,6 +178,7 @@ impl Inner {
             events: Events::default(),
             growth: Growth::Allowed,
             shortage: Shortage::Disk,
+            databases: DatabaseCount::BASE,
         };
         let named = program
             .load()

@@ -142,7 +142,11 @@ pub(super) fn import_files(args: &ImportArgs) -> Result<ExitCode, Failure> {
 
 pub(super) fn import_snapshot(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
     let node = (!args.check).then(|| args.connect()).transpose()?;
-    let (name, rules) = (server.name(), args.rules(Some(server))?);
+    let name = server.name();
+    let mut rules = args.rules(Some(server))?;
+    if let Some(node) = &node {
+        rules.limit_to(&node.state()?);
+    }
     let is_begun = || match &node {
         Some(node) => Ok(Session::current(node)?.is_some_and(|it| it.note().source == name)),
         None => Ok::<_, Error>(false),
@@ -174,7 +178,7 @@ fn take_snapshots(
     path_of: &dyn Fn(usize) -> PathBuf,
 ) -> Result<()> {
     let mut masters = server.masters()?;
-    describe_source(&mut masters)?;
+    describe_source(&mut masters, rules)?;
     for (number, master) in masters.iter_mut().enumerate() {
         let address = master.connection.address.clone();
         store_snapshot(&path_of(number), &address, |out| {

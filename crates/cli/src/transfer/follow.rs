@@ -86,9 +86,9 @@ pub(super) fn await_end(note: &Note, masters: &mut [Master]) {
 }
 
 /// Says what the user has to know of a source before the cut-over.
-pub(super) fn describe_source(masters: &mut [Master]) -> Result<()> {
+pub(super) fn describe_source(masters: &mut [Master], rules: &Rules) -> Result<()> {
     if let Some(master) = masters.first_mut() {
-        output::note(master.way_back()?);
+        output::note(master.way_back(rules.databases)?);
         master.cut_over_warnings()?.iter().for_each(output::note);
     }
     Ok(())
@@ -99,7 +99,7 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Fai
     let mut rules = args.rules(Some(server))?;
     rules.limit_to(&node.state()?);
     let mut masters = server.masters()?;
-    describe_source(&mut masters)?;
+    describe_source(&mut masters, &rules)?;
     let directory = Directory::lock(&args.spool, &spool_name(&name))?;
     let plan = args.plan(
         name.clone(),

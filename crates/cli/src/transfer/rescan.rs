@@ -61,7 +61,7 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Fai
         // A user who may not subscribe learns of it before any database is closed.
         Notifications::new(0, 0).subscribe(&mut server.connect(&address)?.0)?;
     }
-    describe_source(&mut masters)?;
+    describe_source(&mut masters, &rules)?;
     let fingerprint = format!("{COMMANDS_FORMAT} follow by scan {name}");
     let plan = args.plan(name.clone(), fingerprint, &rules);
     let mut session = begin_import(&node, &plan, args.no_undo)?;

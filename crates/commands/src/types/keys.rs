@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use mds_types::Collection;
-use mds_types::database::BASE_DATABASES;
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, flag};
@@ -193,7 +192,7 @@ fn renamenx(call: &mut Call<'_>) -> Outcome {
 fn check_database(call: &Call<'_>, index: usize) -> Result<(), Refusal> {
     match u8::try_from(call.integer(index)?) {
         Ok(database) if database == call.db.teller.database => Ok(()),
-        Ok(..BASE_DATABASES) => {
+        Ok(database) if call.db.databases.contains(database) => {
             Err("ERR COPY to another database is not supported, because it cannot be atomic".into())
         }
         _ => Err("ERR DB index is out of range".into()),

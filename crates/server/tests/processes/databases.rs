@@ -132,6 +132,8 @@ fn the_databases_outlast_their_setting_and_a_file_needs_them_all() {
     assert!(run(SOURCE, &["get", "k", "--db", "64"], 2).contains("0 to 63"));
     let limit = call(SOURCE, "SELECT 63; CONFIG GET maxmemory");
     assert_eq!(limit, "maxmemory 52428800");
+    assert!(call(SOURCE, "COPY a b DB 63").contains("another database is not supported"));
+    assert_eq!(call(SOURCE, "COPY a b DB 64"), OUT_OF_RANGE);
     assert_eq!(call(SOURCE, "SAVE"), "+OK");
 
     let dir = |node: u16| root.join((PORT + node).to_string());
@@ -140,6 +142,16 @@ fn the_databases_outlast_their_setting_and_a_file_needs_them_all() {
     let load = ["--redis-files", "load"];
     let (code, log) = Node::start(root, TARGET, &load).ends();
     assert!(code != Some(0) && log.contains("--databases 64"), "{log}");
-    let _target = started(root, TARGET, &[load, more].concat());
+    let target = started(root, TARGET, &[load, more].concat());
     assert_eq!(call(TARGET, "SELECT 63; GET k"), "v");
+    drop(target);
+
+    assert_eq!(call(SOURCE, "SELECT 63; DEL k; SELECT 0; SET k v"), "+OK");
+    let backup = root.join("backup");
+    let backup = backup.to_str().unwrap();
+    run(SOURCE, &["backup", "create", backup], 0);
+    fs::remove_dir_all(dir(TARGET)).unwrap();
+    let _smaller = started(root, TARGET, &[]);
+    let report = run(TARGET, &["backup", "restore", backup], 0);
+    assert!(report.contains("size limits up to database 63"), "{report}");
 }

@@ -47,12 +47,35 @@ pub struct Survey {
     /// The search indexes, by database of the source and name.
     pub indexes: BTreeSet<(u64, Bytes)>,
     libraries: Libraries,
+    /// The highest database with keys that the target lacks, and could have.
+    last_lacking: u8,
 }
 
 impl Survey {
     /// The texts of the function libraries.
     pub fn libraries(&self) -> Vec<Bytes> {
         libraries_of_dump(&self.libraries.dump(), VALUE_BYTES_MAX).unwrap_or_default()
+    }
+
+    /// Counts an obstacle. The examples of lacking databases all get the advice of the highest
+    /// one, which is enough for the whole source.
+    fn note(&mut self, mut obstacle: Obstacle) {
+        let (count, examples) = self.obstacles.entry(obstacle.kind).or_default();
+        *count += 1;
+        if let Some(database) = lacking_database(&obstacle) {
+            let mut lacking = examples
+                .iter_mut()
+                .filter(|example| lacking_database(example).is_some());
+            if database > self.last_lacking {
+                self.last_lacking = database;
+                lacking.for_each(|example| example.why.clone_from(&obstacle.why));
+            } else if let Some(example) = lacking.next() {
+                obstacle.why.clone_from(&example.why);
+            }
+        }
+        if examples.len() < EXAMPLES_MAX {
+            examples.push(obstacle);
+        }
     }
 
     /// Adds what another master of the same source has. All masters have the same libraries.
@@ -74,6 +97,13 @@ impl Survey {
             self.libraries = other.libraries;
         }
     }
+}
+
+/// The database of an obstacle that a cluster with more databases would not have.
+fn lacking_database(obstacle: &Obstacle) -> Option<u8> {
+    let (database, _) = obstacle.key.as_ref()?;
+    let database = u8::try_from(*database).ok()?;
+    (obstacle.kind == Skip::Databases).then_some(database)
 }
 
 /// A key that is being read.
@@ -298,11 +328,7 @@ impl Sink for Importer<'_> {
                 "{obstacle}. To leave that out, repeat with --skip {kind}"
             ));
         }
-        let (count, examples) = self.survey.obstacles.entry(obstacle.kind).or_default();
-        *count += 1;
-        if examples.len() < EXAMPLES_MAX {
-            examples.push(obstacle);
-        }
+        self.survey.note(obstacle);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use mds_types::database::BASE_DATABASES;
+use mds_types::database::DatabaseCount;
 
 use super::{Master, Reply};
 use crate::Result;
@@ -144,11 +144,11 @@ impl Master {
         Ok(warnings)
     }
 
-    /// Says whether it can follow the cluster later, and with which data.
+    /// Says whether it can later follow a cluster with so many databases, and with which data.
     ///
     /// # Errors
     /// The connection has failed.
-    pub fn way_back(&mut self) -> Result<String> {
+    pub fn way_back(&mut self, databases: DatabaseCount) -> Result<String> {
         let server = self.info("server")?;
         let version = |name: &str| version_in(server.get(name)?);
         let modules = self
@@ -166,7 +166,7 @@ impl Master {
                 .setting("databases")?
                 .and_then(|count| mds_commands::integer(&count)),
         }
-        .verdict();
+        .verdict(databases);
         Ok(format!(
             "the way back: {} {verdict}",
             self.connection.address
@@ -186,7 +186,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn verdict(&self) -> String {
+    fn verdict(&self, needed: DatabaseCount) -> String {
         const CANNOT: &str = "cannot follow this cluster as a replica";
         const MODULES: &str = "JSON documents or search indexes";
         let lacking = match (self.valkey, self.redis) {
@@ -206,9 +206,9 @@ impl Candidate {
         let mut verdict = "can follow this cluster as a replica".to_owned();
         if self
             .databases
-            .is_some_and(|count| count < BASE_DATABASES.into())
+            .is_some_and(|count| count < needed.get().into())
         {
-            verdict += &format!(" only after you set `databases {BASE_DATABASES}` there");
+            verdict += &format!(" only after you set `databases {needed}` there");
         }
         verdict.extend(lacking.map(|data| format!(", as long as you store no {data}")));
         verdict
@@ -255,7 +255,19 @@ mod tests {
                 databases: Some(databases),
                 ..Candidate::default()
             };
-            assert!(candidate.verdict().ends_with(ending), "{redis}");
+            let verdict = candidate.verdict(DatabaseCount::BASE);
+            assert!(verdict.ends_with(ending), "{redis}");
         }
+    }
+
+    #[test]
+    fn the_way_back_needs_as_many_databases_as_the_cluster_has() {
+        let candidate = Candidate {
+            redis: version_in("8.8.0"),
+            databases: Some(16),
+            ..Candidate::default()
+        };
+        let verdict = candidate.verdict(DatabaseCount::nearest(64));
+        assert!(verdict.contains("`databases 64` there"), "{verdict}");
     }
 }

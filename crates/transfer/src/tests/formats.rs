@@ -66,6 +66,18 @@ fn what_cannot_be_held_is_named_and_left_out_only_if_allowed() {
 }
 
 #[test]
+fn each_example_names_a_number_of_databases_that_is_enough_for_the_source() {
+    let many = "SET b 1;".repeat(20);
+    let commands = format!("SELECT 20;SET a 1;SELECT 30;SET a 1;SELECT 16;{many}SELECT 63;SET c 1");
+    let survey = check(&aof(&commands)).unwrap();
+    let (count, examples) = &survey.obstacles[&Skip::Databases];
+    assert_eq!(*count, 23);
+    for example in examples {
+        assert!(example.why.contains("`--databases 64`"), "{example}");
+    }
+}
+
+#[test]
 fn a_key_beyond_the_limits_is_left_out_whole() {
     let line = |key, value| format!(r#"{{"key":"{key}","type":"list","value":{value}}}"#);
     let many = format!(

@@ -574,9 +574,16 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         databases.check((*last).into()).map_err(lacks)?;
     }
     // The other databases have no keys to restore.
-    settings
-        .database_limits
-        .retain(|database, _| databases.contains(*database));
+    let limits = &mut settings.database_limits;
+    if let Some(last) = limits.keys().next_back()
+        && let Err(why) = databases.check((*last).into())
+    {
+        output::note(format!(
+            "the backup has size limits up to database {last}. Those beyond the cluster's \
+             databases are left out: {why}"
+        ));
+    }
+    limits.retain(|database, _| databases.contains(*database));
     command.check_prefix(&options, &prepared)?;
     let unlimited = command.limits_to_undo(&manifest, &options);
     command.check_eviction(&manifest, &prepared, &unlimited)?;

@@ -179,6 +179,7 @@ pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> 
             false => cx.events,
         },
         shortage: mds_commands::Shortage::Disk,
+        databases: cx.view.databases,
         growth: match is_short_of_space {
             true => Growth::Refused,
             false => Growth::Allowed,
