@@ -137,16 +137,22 @@ pub(super) fn import_files(args: &ImportArgs) -> Result<ExitCode, Failure> {
         ([_], first) => first.clone(),
         (shards, _) => format!("{} with {} more", shards[0][0].name, shards.len() - 1),
     };
-    run(args, node.as_ref(), args.rules(None)?, &source, &files)
+    let rules = within_limits(args.rules(None)?, node.as_ref())?;
+    run(args, node.as_ref(), rules, &source, &files)
+}
+
+/// The rules with the limits of the target. A check has no target.
+fn within_limits(mut rules: Rules, target: Option<&Node>) -> Result<Rules> {
+    if let Some(target) = target {
+        rules.limit_to(&target.state()?);
+    }
+    Ok(rules)
 }
 
 pub(super) fn import_snapshot(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
     let node = (!args.check).then(|| args.connect()).transpose()?;
     let name = server.name();
-    let mut rules = args.rules(Some(server))?;
-    if let Some(node) = &node {
-        rules.limit_to(&node.state()?);
-    }
+    let rules = within_limits(args.rules(Some(server))?, node.as_ref())?;
     let is_begun = || match &node {
         Some(node) => Ok(Session::current(node)?.is_some_and(|it| it.note().source == name)),
         None => Ok::<_, Error>(false),
@@ -254,14 +260,11 @@ pub(super) fn store_snapshot(
 fn run(
     args: &ImportArgs,
     node: Option<&Node>,
-    mut rules: Rules,
+    rules: Rules,
     source: &str,
     files: &Files,
 ) -> Result<ExitCode, Failure> {
     let started = Instant::now();
-    if let Some(node) = node {
-        rules.limit_to(&node.state()?);
-    }
     let mut check = Importer::new(rules.clone(), None);
     let fingerprint = files.read("checking", &mut check, &|| false)?;
     let survey = check.survey;

@@ -28,7 +28,6 @@ const WORK_BYTES_PER_CELL: usize = 128;
 pub(super) struct BeforeFlush {
     source: Option<Rc<dyn Source>>,
     catalog: Option<Arc<Catalog>>,
-    cells: usize,
     flushall: Option<u64>,
 }
 
@@ -69,7 +68,6 @@ impl WorkingSet {
         let before = self.before_flush.get_or_insert(BeforeFlush {
             source: self.source.replace(Rc::new(Empty)),
             catalog: self.search.found.take(),
-            cells: self.cells.len(),
             flushall,
         });
         before.flushall = before.flushall.or(flushall);
@@ -106,8 +104,5 @@ impl WorkingSet {
         };
         self.source = before.source;
         self.search.found = before.catalog;
-        // The later keys were never read from the source.
-        self.cells.truncate(before.cells);
-        self.cells_taken = self.cells_taken.min(before.cells);
     }
 }
