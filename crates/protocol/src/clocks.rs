@@ -82,6 +82,8 @@ pub struct Clocks {
     heard: BTreeMap<NodeId, Heard>,
     /// The offsets of those heard, growing.
     offsets: Vec<i64>,
+    /// Their hybrid stamps, growing.
+    stamps: Vec<Hlc>,
     /// With this node's own offset held between these two, it is the median.
     between: (i64, i64),
     /// As long as its own offset lies between these, all clocks agree with it: nothing else is to
@@ -97,6 +99,7 @@ impl Clocks {
             peers: 0,
             heard: BTreeMap::new(),
             offsets: Vec::new(),
+            stamps: Vec::new(),
             between: (i64::MIN, i64::MAX),
             unanimous: (i64::MIN, i64::MAX),
         }
@@ -118,7 +121,12 @@ impl Clocks {
             hybrid,
             at_us: now_us,
         };
-        self.heard.insert(node, heard);
+        if let Some(earlier) = self.heard.insert(node, heard) {
+            remove_sorted(&mut self.offsets, earlier.offset_us);
+            remove_sorted(&mut self.stamps, earlier.hybrid);
+        }
+        insert_sorted(&mut self.offsets, heard.offset_us);
+        insert_sorted(&mut self.stamps, hybrid);
         self.settle();
     }
 
@@ -126,7 +134,12 @@ impl Clocks {
     pub fn keep(&mut self, now_us: u64, is_member: impl Fn(NodeId) -> bool) {
         let before = self.heard.len();
         self.heard.retain(|&node, heard| {
-            heard.at_us.saturating_add(REMEMBERED_US) > now_us && is_member(node)
+            let is_kept = heard.at_us.saturating_add(REMEMBERED_US) > now_us && is_member(node);
+            if !is_kept {
+                remove_sorted(&mut self.offsets, heard.offset_us);
+                remove_sorted(&mut self.stamps, heard.hybrid);
+            }
+            is_kept
         });
         if self.heard.len() != before {
             self.settle();
@@ -134,10 +147,6 @@ impl Clocks {
     }
 
     fn settle(&mut self) {
-        self.offsets.clear();
-        let heard = self.heard.values().map(|heard| heard.offset_us);
-        self.offsets.extend(heard);
-        self.offsets.sort_unstable();
         let at = |index: usize| self.offsets.get(index).copied();
         let middle = self.offsets.len() / 2;
         let below = middle.checked_sub(1).and_then(at);
@@ -238,11 +247,20 @@ impl Clocks {
     /// The greatest hybrid stamp that `quorum` members have reached, `own` being this node's. Zero
     /// if too few are known.
     pub fn passed_by(&self, quorum: usize, own: Hlc) -> Hlc {
-        let others = self.heard.values().map(|heard| heard.hybrid);
-        let mut stamps: Vec<Hlc> = others.chain([own]).collect();
-        stamps.sort_unstable_by(|one, other| other.cmp(one));
-        let last = quorum.saturating_sub(1);
-        stamps.get(last).copied().unwrap_or_default()
+        let nth_greatest = |n| self.stamps.iter().nth_back(n).copied().unwrap_or_default();
+        let without_own = nth_greatest(quorum.saturating_sub(1));
+        let with_own = quorum.checked_sub(2).map_or(own, nth_greatest).min(own);
+        without_own.max(with_own)
+    }
+}
+
+fn insert_sorted<T: Ord + Copy>(values: &mut Vec<T>, value: T) {
+    values.insert(values.partition_point(|other| *other < value), value);
+}
+
+fn remove_sorted<T: Ord + Copy>(values: &mut Vec<T>, value: T) {
+    if let Ok(index) = values.binary_search(&value) {
+        values.remove(index);
     }
 }
 

@@ -76,6 +76,7 @@ impl RoundTrips {
         let Some(took) = now.checked_sub(asked_at) else {
             return;
         };
+        let before = self.distance(peer);
         let first = Samples::window(None, now, Duration::ZERO);
         let samples = self.peers.entry(peer).or_insert(first);
         if samples.count >= SAMPLES_MIN && now.saturating_sub(samples.opened_at) >= WINDOW {
@@ -86,7 +87,9 @@ impl RoundTrips {
             samples.count = samples.count.saturating_add(1);
             samples.counted_at = now;
         }
-        self.find_farthest();
+        if samples.estimate().map_or(Duration::ZERO, distance_of) != before {
+            self.find_farthest();
+        }
     }
 
     fn find_farthest(&mut self) {

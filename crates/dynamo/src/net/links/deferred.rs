@@ -35,24 +35,31 @@ impl Links {
         {
             link.is_dirty = false;
             link.deferred_until_ns.get_or_insert(until_ns);
+            if let Err(index) = self.deferring.binary_search(&id) {
+                self.deferring.insert(index, id);
+            }
         }
         Ok(())
     }
 
     /// When the first deferred request has to leave.
     pub(crate) fn deferred_until_ns(&self) -> Option<u64> {
-        let links = self.links.values();
+        let links = self.deferring.iter().filter_map(|id| self.links.get(id));
         links.filter_map(|link| link.deferred_until_ns).min()
     }
 
     /// Lets the deferred requests that are due leave at the end of this turn.
     pub fn release_deferred(&mut self, now_ns: u64) {
-        for (id, link) in &mut self.links {
+        self.deferring.retain(|id| {
+            let Some(link) = self.links.get_mut(id) else {
+                return false;
+            };
             let due = link.deferred_until_ns.take_if(|at_ns| *at_ns <= now_ns);
             if due.is_some() && !std::mem::replace(&mut link.is_dirty, true) {
                 self.dirty.push(*id);
             }
-        }
+            link.deferred_until_ns.is_some()
+        });
     }
 }
 

@@ -60,6 +60,12 @@ impl Flow {
         position.saturating_sub(self.acknowledged.position)
     }
 
+    /// Whether enough is in flight that the link may need a mark, or be congested.
+    pub(super) fn is_loaded(&self, position: u64, gauge: Gauge) -> bool {
+        let window_min = WINDOW_BYTES_MIN.min(gauge.bytes_max) as u64;
+        self.in_flight(position) >= window_min / MARKS_PER_WINDOW
+    }
+
     /// Whether so much was sent since the last mark that another is due.
     pub(super) fn needs_mark(&self, position: u64, gauge: Gauge) -> bool {
         let last = self.marks.back().unwrap_or(&self.acknowledged);

@@ -255,6 +255,10 @@ pub struct Links {
     links: BTreeMap<LinkId, Link>,
     dialled: BTreeMap<NodeId, LinkId>,
     dirty: Vec<LinkId>,
+    /// The links that may have [`deferred`] requests, in order.
+    deferring: Vec<LinkId>,
+    /// The dialled links that have much in flight, in order, as of the end of the last turn.
+    loaded: Vec<LinkId>,
     next_id: u64,
     last_tick_ns: u64,
     /// Links that the shell should close, so that it dials anew: the peer may be back on another
@@ -490,15 +494,32 @@ impl Links {
         self.last_tick_ns < self.congested_until_ns
     }
 
+    /// Renews `loaded`. Only a link that was given bytes can have become loaded, so a turn costs
+    /// nothing for the idle links of a large ring.
+    fn find_loaded(&mut self, gauge: Gauge) {
+        self.loaded.extend(self.dirty.iter().chain(&self.deferring));
+        if self.has_bulk {
+            self.loaded.extend(self.dialled.values());
+        }
+        let is_loaded = |link: &Link| {
+            link.direction == Direction::Dialled && link.flow.is_loaded(link.position(), gauge)
+        };
+        self.loaded
+            .retain(|id| self.links.get(id).is_some_and(is_loaded));
+        self.loaded.sort_unstable();
+        self.loaded.dedup();
+    }
+
     /// Ends a turn: asks the peers of busy links to acknowledge what they were sent.
     pub fn request_acknowledgements(&mut self, now_ns: u64, latency_target_ns: u64) {
         self.latency_target_ns = latency_target_ns;
         let gauge = self.gauge(now_ns);
         self.behind.clear();
-        for (&id, link) in &mut self.links {
-            if link.direction != Direction::Dialled {
+        self.find_loaded(gauge);
+        for &id in &self.loaded {
+            let Some(link) = self.links.get_mut(&id) else {
                 continue;
-            }
+            };
             if link.flow.needs_mark(link.position(), gauge) {
                 let ping = Message::Ping(Ping {
                     id: now_ns,
@@ -1027,6 +1048,28 @@ mod tests {
             id: 1,
             ..Pong::default()
         })
+    }
+
+    #[test]
+    fn a_turn_visits_only_the_links_with_much_in_flight() {
+        let mut links = Links::new(&Budget::default());
+        let ids = [1, 2, 3].map(|peer| links.open(0, NodeId(peer), Direction::Dialled));
+        let padded = Message::Ping(Ping {
+            id: 1,
+            padding: Bytes::from_static(&PROOF_PADDING),
+        });
+        for _ in 0..60 {
+            links.send(NodeId(2), &padded).unwrap();
+        }
+        for now_ns in [1, 2 * TICK_NS] {
+            links.request_acknowledgements(now_ns, TICK_NS);
+            links.write_dirty(|_, out| out.clear());
+            assert_eq!(links.loaded, [ids[1]]);
+        }
+        assert_eq!(links.behind(), [NodeId(2)]);
+        links.acknowledge(NodeId(2), 1, 3 * TICK_NS);
+        links.request_acknowledgements(3 * TICK_NS, TICK_NS);
+        assert_eq!(links.loaded, []);
     }
 
     #[test]

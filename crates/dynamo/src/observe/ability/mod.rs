@@ -135,8 +135,10 @@ pub struct Abilities {
 
 impl Abilities {
     fn set(&mut self, node: NodeId, report: Report) {
-        self.reports.insert(node, report);
-        self.summarize();
+        if self.reports.get(&node) != Some(&report) {
+            self.reports.insert(node, report);
+            self.summarize();
+        }
     }
 
     fn summarize(&mut self) {

@@ -97,6 +97,9 @@ impl Core {
             }
         }
         pong.batch_bytes_max = self.config.memory.batch_bytes_max().map(|it| it as u64);
+        if self.links.round_trips().farthest().is_zero() {
+            return pong;
+        }
         let distances = self.links.round_trips().iter().map(|(node, it)| Distance {
             node: node.0,
             us: distance_of(it).as_micros() as u32,
