@@ -65,6 +65,10 @@ use crate::world::trace::{Detail, Trace};
 /// Partitions of the simulated cluster: few, so that each holds several keys.
 pub(crate) const PARTITION_COUNT: u16 = 8;
 
+/// A world of k times so many machines tests the condition that it waits for at every k²-th event.
+/// Invariants are checked at every event.
+const NODES_PER_STRIDE: usize = 8;
+
 /// The clients of a play have numbers from here on: one for each request.
 pub(crate) const PLAY_CLIENTS: usize = 1_000_000;
 
@@ -147,10 +151,14 @@ impl World {
     /// Lets things happen until `until_ns`, or `is_enough`, or an invariant is broken. True if it
     /// was enough.
     pub(crate) fn run(&mut self, until_ns: u64, is_enough: impl Fn(&World) -> bool) -> bool {
+        // A condition may look at all pairs of nodes, and the events grow with the pairs too.
+        let stride = (self.machines.len() / NODES_PER_STRIDE).pow(2).max(1);
+        let mut handled: usize = 0;
         while self.env.violations.is_empty() {
-            if is_enough(self) {
+            if handled.is_multiple_of(stride) && is_enough(self) {
                 return true;
             }
+            handled += 1;
             let Some(event) = self.env.next(until_ns) else {
                 self.env.now_ns = until_ns;
                 return is_enough(self);
@@ -301,7 +309,8 @@ impl World {
         for (node, partition, epoch) in std::mem::take(&mut self.env.settled) {
             // Of the partition in which a disk has lost something this is not so, just now.
             let lost = self.env.lost_record.as_ref();
-            if lost.is_some_and(|lost| partition_of(&lost.key, PARTITION_COUNT) == partition) {
+            let count = self.config.partition_count;
+            if lost.is_some_and(|lost| partition_of(&lost.key, count) == partition) {
                 continue;
             }
             let process = self.machines[node].process.as_ref();

@@ -16,8 +16,8 @@ use mds_storage::store::PartitionState;
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, PartitionId, RingStage, RingUse};
 
+use crate::runs::World;
 use crate::runs::programs::witness;
-use crate::runs::{PARTITION_COUNT, World};
 use crate::world::faults::{Action, MILLISECOND_NS, SECOND_NS};
 use crate::world::rings::RingAct;
 
@@ -90,8 +90,9 @@ impl World {
                 ));
             }
         }
+        let count = self.config.partition_count;
         let told = repairs.told.values().filter(|(told, ring)| {
-            *ring == placed.rings.version && partition_of(&told.key, PARTITION_COUNT) == partition
+            *ring == placed.rings.version && partition_of(&told.key, count) == partition
         });
         let mut lost = told.filter_map(|(told, _)| self.too_few_hold(told));
         lost.next().map(|(_, detail)| (REFILLED, detail))

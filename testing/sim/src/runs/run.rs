@@ -400,6 +400,11 @@ fn live(seed: u64, settings: &Settings) -> Report {
         faults,
         settings.detail,
     );
+    if settings.recipe == Some(Destroyed::Zone) {
+        // Every node of the zone has partitions to lose.
+        let count = &mut world.config.partition_count;
+        *count = (nodes as u16).next_power_of_two().max(*count);
+    }
     if let Some(focus) = &settings.focus {
         let mut tape = Tape::new(focus.clone(), world.config.partition_count);
         tape.has_paxos = votes;
