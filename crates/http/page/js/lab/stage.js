@@ -233,7 +233,7 @@ function notes(node, { state, key, layer }) {
 function dress(g, node, mine, view, disc) {
   const { state, key, total } = view
   const said = notes(node, view)
-  const region = state.cluster.regions?.[node.id - 1]
+  const site = state.cluster.regions?.[node.id - 1] ?? state.cluster.zones?.[node.id - 1]?.replace('zone-', 'z')
   g.setAttribute('class', `peer ${node.is} ${mine ? 'replica' : ''} ${view.open === node.id ? 'open' : ''}`)
   /** @type {SVGElement[]} */
   const parts = [s('text', { class: 'unseen' }, 'Node '), s('circle', { class: 'disc', r: disc })]
@@ -255,7 +255,7 @@ function dress(g, node, mine, view, disc) {
     s(
       'text',
       { class: 'who', y: mine ? -24 : 6 },
-      region ? `${node.id} ${short(region, 4)}` : String(node.id),
+      site ? `${node.id} ${short(site, 4)}` : String(node.id),
     ),
   )
   if (mine) {

@@ -73,6 +73,8 @@ pub struct Play {
     pub layers: BTreeSet<Layer>,
     /// The regions, each with its number of nodes. Nodes are numbered in this order.
     pub regions: Vec<(String, usize)>,
+    /// The nodes are dealt over this many zones. None: they have no zones.
+    pub zones: Option<usize>,
     /// What a round trip between two regions adds to the delays of the links, nanoseconds.
     pub round_trip_ns: u64,
     /// How often the epoch is raised, milliseconds.
@@ -93,6 +95,7 @@ impl Default for Play {
             acts: Vec::new(),
             layers: Layer::ALL.into(),
             regions: Vec::new(),
+            zones: None,
             round_trip_ns: ROUND_TRIP_MS * MILLISECOND_NS,
             epoch_interval_ms: EPOCH_INTERVAL_MS,
             conditions: Conditions::default(),
@@ -169,6 +172,7 @@ impl Play {
                 self.regions = per_region(value).map_err(wrong)?;
                 self.nodes = self.regions.iter().map(|region| region.1).sum();
             }
+            "zones" => self.zones = Some(number(NODES_MAX as u64)? as usize).filter(|n| *n > 0),
             "rtt" => self.round_trip_ns = number(ROUND_TRIP_MS_MAX)? * MILLISECOND_NS,
             "epoch" => {
                 self.epoch_interval_ms = number(EPOCH_INTERVAL_MS_MAX)?;
@@ -204,8 +208,8 @@ impl Play {
                 self.acts = acts.into_iter().map(act::parse).collect::<Result<_, _>>()?;
             }
             _ => {
-                let known = "seed, nodes, n, r, w, votes, db, link, disk, loss, regions, rtt, \
-                             epoch, until, layers or acts";
+                let known = "seed, nodes, n, r, w, votes, db, link, disk, loss, regions, zones, \
+                             rtt, epoch, until, layers or acts";
                 return Err(PlayError(format!(
                     "unknown parameter `{name}`; expected {known}"
                 )));
@@ -390,6 +394,7 @@ mod tests {
             ("regions=us:2,eu:2&nodes=5", "omit `nodes`"),
             ("regions=us:3,eu:1&n=us:2,eu:2", "`regions` has 1 nodes"),
             ("r=local", "only if n names regions"),
+            ("zones=10", "zones=10: it must be a number up to 9"),
             ("rtt=80", "rtt needs regions"),
             ("acts=5.fenced.1.a.b.1", "`fenced` uses two keys"),
             ("speed=3", "unknown parameter `speed`"),

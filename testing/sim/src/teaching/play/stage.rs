@@ -74,12 +74,16 @@ pub(super) fn perform(play: &Play, hear: &mut dyn FnMut(Event) -> ControlFlow<()
         return;
     }
     let mut opening = Vec::new();
+    let sites = &stage.world.env.network.sites;
+    let mut zones = Vec::from_iter((0..play.nodes).map(|node| sites.zone_of(node)));
+    zones.retain(|zone| !zone.is_empty());
     stage.world.env.note(|tape| {
         tape.begin();
         opening = tape.opening(|cluster| {
             (cluster.seed, cluster.epoch_interval_ms) = (play.seed, play.epoch_interval_ms);
             let of_nodes = |(name, nodes): &(String, usize)| vec![name.clone(); *nodes];
             cluster.regions = play.regions.iter().flat_map(of_nodes).collect();
+            cluster.zones.clone_from(&zones);
         });
     });
     let _ = opening.into_iter().try_for_each(&mut *hear).is_continue()
@@ -130,6 +134,7 @@ impl Stage {
         world.env.ignored_round_trip = std::time::Duration::from_micros(2 * DELAY_US.1);
         let network = &mut world.env.network;
         network.conditions = play.conditions.clone();
+        network.sites.zones = play.zones;
         for (site, (region, nodes)) in play.regions.iter().enumerate() {
             network.sites.regions.push(region.clone());
             network.sites.of_nodes.extend(vec![site; *nodes]);

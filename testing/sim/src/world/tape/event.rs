@@ -61,6 +61,9 @@ pub struct Cluster {
     /// The region of each node, if the cluster has regions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<String>,
+    /// The zone of each node, if the cluster has zones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<String>,
     /// Replicas of each key.
     pub n: u8,
     /// Replicas that must answer a read.
