@@ -208,6 +208,13 @@ pub struct Disk {
     pub reserve_bytes: u64,
 }
 
+impl Disk {
+    /// Whether its node takes no values from other replicas, and so cannot catch up.
+    pub(crate) fn is_scarce(self) -> bool {
+        self.free_bytes < self.reserve_bytes / 2
+    }
+}
+
 /// Troubles with which a node does not answer as a replica.
 const NO_REPLICA: [&str; 9] = [
     "starting",

@@ -361,6 +361,27 @@ fn a_replica_with_a_full_disk_is_still_needed_for_a_majority() {
 }
 
 #[test]
+fn a_full_disk_is_named_as_the_cause_of_what_it_blocks() {
+    let mut scene = Scene::joining(RingStage::Stream).says(2, |report| {
+        report.lag_epochs = 100;
+        report.disk = Some(crate::report::Disk {
+            free_bytes: 1,
+            total_bytes: 100,
+            reserve_bytes: 10,
+        });
+    });
+    scene.view.transition.blocked_by = vec![Blocker {
+        node: NodeId(2),
+        waits_for: WaitsFor::Ready,
+    }];
+    let says = |scene: &Scene, text| format!("{:?}", scene.health()).contains(text);
+    assert!(says(&scene, "node-2 has no disk space to catch up"));
+    assert!(!says(&scene, "waits for disk space"));
+    Arc::make_mut(&mut scene.view.rings).next = Some(ring(4, (4, 3, 3)));
+    assert!(says(&scene, "waits for disk space on node-2"));
+}
+
+#[test]
 fn a_node_with_a_new_disk_is_not_taken_for_the_old_one() {
     let elsewhere = MemberInfo {
         peer_addr: "other:9101".to_owned(),

@@ -201,8 +201,14 @@ impl FullRepair {
 
     /// The target, once all replicas are complete.
     pub fn verified(&self) -> Option<Epoch> {
+        self.verified_without(|_| false)
+    }
+
+    /// The target, once this replica and all members but the exempt ones are complete. This replica
+    /// then has all that the exempt ones have. No watermark may rise on that.
+    pub fn verified_without(&self, is_exempt: impl Fn(NodeId) -> bool) -> Option<Epoch> {
         let are_others_complete =
-            self.unconfirmed().next().is_none() || planted!(FullRepairUnconfirmed);
+            self.unconfirmed().all(is_exempt) || planted!(FullRepairUnconfirmed);
         (self.is_complete() && are_others_complete).then_some(self.own.target)
     }
 

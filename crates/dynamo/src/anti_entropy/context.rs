@@ -36,7 +36,7 @@ pub(crate) struct Context<'a> {
     pub(super) is_replica: bool,
     /// Whether its disk has room for values from other replicas.
     pub(super) takes_values: bool,
-    disks: &'a Disks,
+    pub(super) disks: &'a Disks,
     /// Requests that it has served so far.
     pub(super) served: u64,
     clock: &'a HlcClock,
@@ -57,14 +57,16 @@ impl Context<'_> {
     }
 
     /// Whether the ring change does not wait for a replica to catch up in a partition, because its
-    /// disk is full. Other quorums might not find what it lacks, so they have to stay the same.
+    /// disk is full. Other quorums might not find what it lacks. So they have to stay the same, or
+    /// it has to give the partition away.
     pub(super) fn is_source_only(&self, partition: PartitionId, node: NodeId) -> bool {
         let rings = self.rings.rings();
         let keeps_quorums = |next: &Ring| next.config == rings.current.config;
         self.disks.is_scarce(node)
             && rings.stage == RingStage::Stream
-            && rings.next.as_ref().is_some_and(keeps_quorums)
             && self.rings.holds_in(RingUse::CURRENT, partition, node)
+            && (rings.next.as_ref().is_some_and(keeps_quorums)
+                || !self.rings.holds_in(RingUse::NEXT, partition, node))
     }
 
     /// Whether comparing a partition with a member waits for the end of the ring change. With a

@@ -110,9 +110,17 @@ impl FullRepairs {
         !self.partitions.values().any(|it| it.repair.is_running())
     }
 
-    /// The epoch up to which a full repair has verified a partition, if one has.
-    pub(super) fn verified(&self, partition: PartitionId) -> Option<Epoch> {
-        self.partitions.get(&partition)?.repair.verified()
+    /// The epoch up to which a full repair has verified a partition, if one has. The exempt
+    /// members need not be complete.
+    pub(super) fn verified(
+        &self,
+        partition: PartitionId,
+        is_exempt: impl Fn(NodeId) -> bool,
+    ) -> Option<Epoch> {
+        self.partitions
+            .get(&partition)?
+            .repair
+            .verified_without(is_exempt)
     }
 
     /// The members that a partition's full repair waits for, if it needs one: those that cannot be

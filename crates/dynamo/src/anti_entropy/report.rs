@@ -182,8 +182,8 @@ impl AntiEntropy {
             }
             if is_next && is_moving(cx.rings, partition) {
                 let needed = needed.map(|first| Epoch(first.0.saturating_sub(1)));
-                let is_verified =
-                    needed.is_some_and(|needed| self.is_verified_up_to(partition, needed));
+                let is_verified = needed
+                    .is_some_and(|needed| self.is_verified_up_to(cx.rings, partition, needed));
                 copying.unverified += u64::from(!is_verified);
             }
         }

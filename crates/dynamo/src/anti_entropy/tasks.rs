@@ -36,9 +36,9 @@ pub(super) struct RingTasks {
     pub(super) is_settling: bool,
     /// Whether this node has been excluded from a ring change, as far as it knows since its start.
     pub(super) was_excluded: bool,
-    /// The partitions in which the change does not wait for this node to catch up, and the version
-    /// of the rings under which that was found.
-    source_only: BTreeSet<(TopologyVersion, PartitionId)>,
+    /// The replicas of this node's partitions that the change does not wait for to catch up, and
+    /// the version of the rings under which that was found.
+    source_only: BTreeSet<(TopologyVersion, PartitionId, NodeId)>,
     /// Partitions for which a stream was begun in this life and under this change.
     begun: BTreeSet<PartitionId>,
     /// Since when `begun` counts: the change's first version that this node saw.
@@ -113,13 +113,13 @@ impl AntiEntropy {
         let (rings, me) = (cx.rings, cx.view.me);
         self.follow_change(rings);
         self.tasks.source_only.clear();
-        if !cx.takes_values {
-            let held = self.progress.keys().copied();
-            let source_only = held.filter(|partition| cx.is_source_only(*partition, me));
-            let version = rings.version();
-            self.tasks
-                .source_only
-                .extend(source_only.map(|partition| (version, partition)));
+        if cx.disks.is_any_low() {
+            for (&partition, progress) in &self.progress {
+                let replicas = progress.members().chain([me]);
+                let source_only = replicas.filter(|node| cx.is_source_only(partition, *node));
+                let found = source_only.map(|node| (rings.version(), partition, node));
+                self.tasks.source_only.extend(found);
+            }
         }
         if cx.now.mono_ns < self.tasks.ordered_until_ns {
             return;
@@ -253,22 +253,30 @@ impl AntiEntropy {
                 return true;
             }
             let is_held = ledger.partition(partition).state == PartitionState::Held;
-            let is_source_only = self
-                .tasks
-                .source_only
-                .contains(&(rings.version(), partition));
-            is_held && (is_source_only || self.is_verified_up_to(partition, needed))
+            let is_source_only = self.is_source_only(rings, partition, me);
+            is_held && (is_source_only || self.is_verified_up_to(rings, partition, needed))
         })
     }
 
+    fn is_source_only(&self, rings: &RingMap, partition: PartitionId, node: NodeId) -> bool {
+        let replica = (rings.version(), partition, node);
+        self.tasks.source_only.contains(&replica)
+    }
+
     /// Whether all others of a partition's group were seen equal to this node in all epochs up to
-    /// this one.
-    pub(super) fn is_verified_up_to(&self, partition: PartitionId, needed: Epoch) -> bool {
+    /// this one. Of a replica that is only a source, this node just needs to have everything.
+    pub(super) fn is_verified_up_to(
+        &self,
+        rings: &RingMap,
+        partition: PartitionId,
+        needed: Epoch,
+    ) -> bool {
         let (Some(ledger), Some(progress)) = (&self.ledger, self.progress.get(&partition)) else {
             return false;
         };
         let settled = settled_of(ledger, partition);
+        let is_source_only = |node| self.is_source_only(rings, partition, node);
         progress.verified_up_to(settled, ledger.closed) >= needed
-            || self.full.verified(partition) >= Some(needed)
+            || self.full.verified(partition, is_source_only) >= Some(needed)
     }
 }

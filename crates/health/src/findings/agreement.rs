@@ -161,6 +161,33 @@ pub(super) fn change_lacks_space(cluster: &Cluster) -> Option<Draft> {
     })
 }
 
+/// A change of N, R or W that waits for a node to catch up, which has no room for that.
+pub(super) fn quorums_wait_for_space(cluster: &Cluster) -> Option<Draft> {
+    let rings = &cluster.view.rings;
+    if rings.stage != RingStage::Stream || rings.next.as_ref()?.config == rings.current.config {
+        return None;
+    }
+    let blockers = &cluster.view.transition.blocked_by;
+    let nodes = cluster.those(|node| {
+        let report = node
+            .report()
+            .filter(|report| report.partitions_to_copy == 0);
+        let disk = report.and_then(|report| report.disk);
+        disk.is_some_and(Disk::is_scarce) && blockers.iter().any(|by| by.node == node.id)
+    });
+    let clause = format!("the ring change waits for disk space on {}", names(&nodes));
+    (!nodes.is_empty()).then(|| {
+        Draft::new("change_lacks_space", Level::Warning, clause)
+            .about(&nodes)
+            .why("Before N, R or W change, a replica that stays has to get all that it lacks.")
+            .advise("Enlarge the disk or free space on it, and the change continues.")
+            .solve(
+                "Or abort the change, and first move data away without changing N, R or W:",
+                "transition abort",
+            )
+    })
+}
+
 /// Adds the command that gives up a member which is down, and which works in the present state.
 pub(super) fn continue_without(cluster: &Cluster, draft: Draft, node: &Node) -> Draft {
     let (label, name) = (&node.label, &node.argument);

@@ -127,6 +127,7 @@ pub(crate) fn of(
     found.extend(region_down.or_else(|| redundancy::missing_replicas(cluster, restarts)));
     found.extend(repairs::of(cluster));
     found.extend(agreement::change_lacks_space(cluster));
+    found.extend(agreement::quorums_wait_for_space(cluster));
     found.extend(nodes::not_serving(cluster));
     found.extend(agreement::raft_diverged(cluster, restarts));
     let checks = [

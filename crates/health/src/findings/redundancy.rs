@@ -332,10 +332,17 @@ pub(super) fn verification_lag(cluster: &Cluster) -> Option<Draft> {
     let epochs = counted(reports().map(|it| it.lag_epochs).max()?, "epoch");
     let time = duration(reports().map(|it| it.lag_ms).max()?);
     let clause = format!("replica verification is {epochs} behind");
-    let why = format!(
+    let mut why = format!(
         "The oldest unverified epoch was closed at least {time} ago. Until it is verified, \
          replicas may differ and deleted data stays on disk."
     );
+    let full = cluster.reporting(|report| report.disk.is_some_and(crate::report::Disk::is_scarce));
+    if !full.is_empty() {
+        why += &format!(
+            " {} no disk space to catch up.",
+            subject(&full, "has", "have")
+        );
+    }
     let draft = Draft::new("verification_lag", Level::Warning, clause).why(why);
     Some(draft.solve("See which nodes verification is waiting for:", "epochs"))
 }

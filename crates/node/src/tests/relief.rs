@@ -79,17 +79,23 @@ fn with_full_replica() -> Trio {
     trio
 }
 
+/// The next ring is ready, and only the full replica lacks a key.
+#[track_caller]
+fn assert_relieved(trio: &mut Trio, next_ring: [u64; 3]) {
+    for number in next_ring {
+        assert!(trio.is_ready_for_change(number), "node {number}");
+    }
+    let has = |values: Vec<Option<String>>| Vec::from_iter(values.iter().map(Option::is_some));
+    assert_eq!(has(trio.stored("only")), [true; 4]);
+    assert_eq!(has(trio.stored("late")), [true, true, false, true]);
+}
+
 #[test]
 fn a_full_replica_gives_what_it_has_and_blocks_no_change() {
     for (old, next_ring) in [(3, [1, 2, 4]), (2, [1, 3, 4])] {
         let mut trio = with_full_replica();
         trio.begin_handover(old, 2);
-        for number in next_ring {
-            assert!(trio.is_ready_for_change(number), "node {number}");
-        }
-        let has = |values: Vec<Option<String>>| Vec::from_iter(values.iter().map(Option::is_some));
-        assert_eq!(has(trio.stored("only")), [true; 4]);
-        assert_eq!(has(trio.stored("late")), [true, true, false, true]);
+        assert_relieved(&mut trio, next_ring);
     }
 }
 
@@ -109,6 +115,27 @@ fn a_full_replica_has_to_catch_up_if_the_quorums_change() {
     let mut trio = with_full_replica();
     trio.begin_handover(2, 1);
     assert!(!trio.is_ready_for_change(3));
+}
+
+#[test]
+fn a_full_replica_can_leave_while_the_quorums_change() {
+    let mut trio = with_full_replica();
+    trio.begin_handover(3, 1);
+    assert_relieved(&mut trio, [1, 2, 4]);
+}
+
+#[test]
+fn a_full_repair_does_not_keep_a_full_replica_from_its_relief() {
+    for (old, next_ring) in [(3, [1, 2, 4]), (2, [1, 3, 4])] {
+        let mut trio = with_full_replica();
+        trio.lose_index(1);
+        trio.begin_handover(old, 2);
+        assert_relieved(&mut trio, next_ring);
+        let ledger = trio.node(1).io.ledger();
+        let late = mds_types::slot::partition_of(b"late", 8);
+        assert!(ledger.lacks_rows(late));
+        assert_eq!(ledger.partition(late).settled, Epoch(0));
+    }
 }
 
 #[test]
