@@ -303,6 +303,27 @@ fn a_pod_that_is_down_keeps_its_place_and_one_without_its_volume_is_replaced() {
 }
 
 #[test]
+fn a_lost_zone_is_replaced_in_one_change() {
+    run(async {
+        let world = World::new(json!({"size": 9, "image": "mds:1"}));
+        world.set_hosts(&["a", "b", "c"]);
+        settle(&world, "creation").await;
+        let zones = world.zones();
+        let (before, changes_before) = world.members_and_changes();
+        for ordinal in [1, 4, 7] {
+            assert_eq!(zones[&format!("shop-{ordinal}")], "b");
+            world.lose(ordinal, true);
+        }
+        world.step();
+        settle(&world, "the replacement").await;
+        let (after, changes) = world.members_and_changes();
+        assert_eq!(changes, changes_before + 1);
+        assert_eq!((after.len(), after.intersection(&before).count()), (9, 6));
+        assert_eq!(world.zones(), zones);
+    });
+}
+
+#[test]
 fn what_is_deleted_leaves_its_volumes_unless_they_are_to_go() {
     let delete = |world: &World| {
         let mut objects = world.server.objects();

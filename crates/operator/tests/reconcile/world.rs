@@ -137,6 +137,12 @@ impl World {
             .collect()
     }
 
+    /// The members, and the number of ring changes that were accepted so far.
+    pub(crate) fn members_and_changes(&self) -> (BTreeSet<String>, usize) {
+        let ring = &self.inner().ring;
+        (ring.members.keys().cloned().collect(), ring.requests.len())
+    }
+
     /// Makes the resource.
     pub(crate) fn create(&self, spec: Value) {
         let store = json!({
@@ -574,11 +580,15 @@ impl Ring {
             "join" if all_are("waiting") => self.begin("join".to_owned(), nodes, BTreeSet::new()),
             "leave" if all_are("active") => self.begin("leave".to_owned(), BTreeSet::new(), nodes),
             "replace" if all_are("active") => {
-                let with = body["with"].as_str().unwrap().to_owned();
-                if stage_of(&with) != Some("waiting") {
-                    return Err(format!("{with} does not wait"));
+                let with: BTreeSet<String> = match &body["with"] {
+                    Value::String(one) => BTreeSet::from([one.clone()]),
+                    several => serde_json::from_value(several.clone()).unwrap(),
+                };
+                assert_eq!(with.len(), nodes.len());
+                if let Some(node) = with.iter().find(|node| stage_of(node) != Some("waiting")) {
+                    return Err(format!("{node} does not wait"));
                 }
-                self.begin("replace".to_owned(), BTreeSet::from([with]), nodes);
+                self.begin("replace".to_owned(), with, nodes);
             }
             "quorums" if body["n"].is_number() || !lacks_region => {
                 self.config = config_of(body);
