@@ -19,7 +19,8 @@ fn ask(client: &Client, body: &RingChangeBody) -> Result<Plan, Failure> {
 
 /// Prints the plan. It fails if the cluster would refuse the change.
 pub(crate) fn show(client: &Client, body: &RingChangeBody, is_json: bool) -> Result<(), Failure> {
-    let plan = ask(client, body)?;
+    let mut plan = ask(client, body)?;
+    plan.command += &format!(" --node {}", mds_health::shell_word(&client.addresses()));
     output::json_or_show(is_json, &plan, print)?;
     let refusals = Vec::from_iter(plan.refusals.iter().map(|refusal| refusal.text.as_str()));
     if refusals.is_empty() {
@@ -77,7 +78,7 @@ fn print(plan: &Plan) -> Result<(), Failure> {
     }
     if plan.refusals.is_empty() {
         output::line(format!(
-            "Nothing was changed. To apply it, run this with the same --node and login:\n  {}",
+            "Nothing was changed. To apply it, run this with the same login:\n  {}",
             plan.command
         ))?;
     }

@@ -37,6 +37,8 @@ pub enum AdminRequest {
     },
     /// The progress of the ring change, as far as this node knows.
     TransitionStatus,
+    /// Let this node begin its [due change](crate::ClusterView::due_change), if it is this one.
+    Approve(RingChange),
     /// Force a new cluster from the surviving nodes, or preview the result.
     Reform {
         /// The nodes to give up permanently: exactly those that [`AdminReply::Outlook`] names.

@@ -31,6 +31,9 @@ pub struct ControlConfig {
     /// If given, this node asks to enter the ring by itself, in either mode. A ring of fewer nodes
     /// than this N gets these quorums when it has grown to N.
     pub wanted_quorums: Option<Quorums>,
+    /// Whether the ring changes that this node begins by itself wait for the shell to
+    /// [approve](crate::AdminRequest::Approve) them.
+    pub awaits_approval: bool,
 }
 
 /// Who starts ring changes. All nodes of a cluster should have the same mode.

@@ -81,6 +81,8 @@ pub struct ClusterView {
     pub repairs: crate::state::Repairs,
     /// The change of the ring, and whom it waits for.
     pub transition: TransitionView,
+    /// The change that this node begins once it is [approved](crate::AdminRequest::Approve).
+    pub due_change: Option<crate::state::RingChange>,
     /// Members, by Raft.
     pub members: BTreeMap<NodeId, MemberView>,
     /// Other nodes, by gossip. A member that is absent here was never heard of since this start.
@@ -320,6 +322,7 @@ impl ClusterView {
             followers: BTreeMap::new(),
             repairs: crate::state::Repairs::default(),
             transition: TransitionView::default(),
+            due_change: None,
             members: BTreeMap::new(),
             peers: BTreeMap::new(),
             raft: RaftStatus::default(),

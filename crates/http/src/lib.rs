@@ -120,6 +120,7 @@ use self::reply::{Handled, Refusal};
 pub use key::{decode as percent_decode, encode as percent_encode};
 pub use keyspace::{DEFAULT_DB_HEADER, Keyspace};
 pub use local_routes::LocalRoutes;
+pub use plan::approve_due_changes;
 pub use settings::Settings;
 
 /// What all handlers share.

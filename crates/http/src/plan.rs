@@ -1,16 +1,22 @@
 //! `POST /v1/plan`: what a ring change would do. Its plan is checked before a change begins.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
+use mds_cluster::AdminRequest;
 use mds_cluster::state::PlannedChange;
 use mds_health::plan::{Plan, RefusalKind};
+use mds_runtime::NodeHandle;
 
 use super::bodies::RingChangeBody;
 use super::reply::{self, Handled, Refusal, bad_request};
 use super::{App, Shared, diagnostics, ring_request};
+
+/// A due change that was refused is planned again after this long.
+const PLAN_AGAIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn show(State(app): Shared, body: Body) -> Handled {
     let asked = ring_request::read(body).await?;
@@ -29,14 +35,51 @@ pub(super) async fn check(
     planned: PlannedChange,
     asked: &RingChangeBody,
 ) -> Result<(), Refusal> {
-    let plan = make(app, planned, asked).await;
-    let refusals = plan.map(|plan| plan.refusals).unwrap_or_default();
-    if refusals.is_empty() {
-        return Ok(());
+    match make(app, planned, asked).await {
+        Ok(plan) if !plan.refusals.is_empty() => {
+            let message = format!("the ring was not changed. {}", reasons(&plan));
+            Err(Refusal::new(StatusCode::CONFLICT, message))
+        }
+        _ => Ok(()),
     }
-    let texts = Vec::from_iter(refusals.into_iter().map(|refusal| refusal.text));
-    let message = format!("the ring was not changed. {}", texts.join(" "));
-    Err(Refusal::new(StatusCode::CONFLICT, message))
+}
+
+/// Approves the changes that the node would begin by itself, unless they cannot work. Ends with the
+/// node.
+pub async fn approve_due_changes(app: Arc<App>, mut node: NodeHandle) {
+    let mut logged = None;
+    loop {
+        let due = node.view().due_change.clone();
+        if let Some(change) = &due {
+            let plan = make(&app, change.clone().into(), &RingChangeBody::default()).await;
+            match plan {
+                Ok(plan) if !plan.refusals.is_empty() => {
+                    if logged.replace(change.clone()) != due {
+                        let reasons = reasons(&plan);
+                        tracing::warn!(
+                            command = plan.command,
+                            "a ring change is postponed. {reasons}"
+                        );
+                    }
+                }
+                _ => drop(node.admin(AdminRequest::Approve(change.clone())).await),
+            }
+        }
+        let other_is_due = async {
+            while node.view().due_change == due {
+                node.view_changed().await.then_some(())?;
+            }
+            Some(())
+        };
+        if tokio::time::timeout(PLAN_AGAIN, other_is_due).await == Ok(None) {
+            return;
+        }
+    }
+}
+
+fn reasons(plan: &Plan) -> String {
+    let texts = plan.refusals.iter().map(|refusal| refusal.text.as_str());
+    Vec::from_iter(texts).join(" ")
 }
 
 /// The plan, without the refusals that the request overrules.

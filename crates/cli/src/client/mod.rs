@@ -277,6 +277,11 @@ impl Client {
         })
     }
 
+    /// Its addresses, as `--node` takes them.
+    pub(crate) fn addresses(&self) -> String {
+        self.addrs.join(",")
+    }
+
     /// Whether it connects with TLS.
     pub(crate) fn has_tls(&self) -> bool {
         self.login.tls.is_some()

@@ -187,11 +187,17 @@ impl Control {
             AdminRequest::Ring { request, ask } => {
                 self.ring_changes.begin(local, id, request, ask);
             }
-            AdminRequest::TransitionStatus => {
-                let status = self.publisher.view().transition.clone();
-                local.answer(id, Ok(AdminReply::Status(status)));
+            AdminRequest::TransitionStatus => self.answer_status(id),
+            AdminRequest::Approve(change) => {
+                local.due_change.approve(&change);
+                self.answer_status(id);
             }
         }
+    }
+
+    fn answer_status(&mut self, id: u64) {
+        let status = self.publisher.view().transition.clone();
+        self.local.answer(id, Ok(AdminReply::Status(status)));
     }
 
     /// Administrators' requests that wait for their answer here.
@@ -271,6 +277,7 @@ impl Control {
         self.announcer.keep_committed_start(local);
         self.relays.retain(|node| local.knows(node));
         local.forget_distances();
+        local.due_change.expire(local.now_ns);
         self.pieces.drop_idle(local.now_ns);
         self.bootstrap.advance(local);
         self.rejoin.probe(local);

@@ -61,7 +61,8 @@ impl ViewPublisher {
             raft,
             standing: local.standing(),
         };
-        if self.key.as_ref() == Some(&key) {
+        let due_change = local.due_change.unapproved();
+        if self.key.as_ref() == Some(&key) && self.view.due_change.as_ref() == due_change {
             return;
         }
         let mut view = ClusterView {
@@ -69,6 +70,7 @@ impl ViewPublisher {
             cluster: local.cluster(),
             peers: local.gossip.views(),
             raft: key.raft.clone(),
+            due_change: due_change.cloned(),
             ..unborn(local)
         };
         local.consensus.state(|state| {

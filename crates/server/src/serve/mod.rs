@@ -271,6 +271,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         handle.clone(),
         &data_dir,
     ));
+    runtime.spawn(mds_http::approve_due_changes(app.clone(), handle.clone()));
     runtime.spawn(saver.clone().run(app.clone(), handle.clone(), save_calls));
     let routes = LocalRoutes::new(app.clone());
     let backup = backup

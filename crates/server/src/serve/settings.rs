@@ -109,6 +109,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             auto_add_members: true,
             ring_mode: ring_mode(config),
             wanted_quorums: None,
+            awaits_approval: true,
         },
         introduction: Introduction::default(),
         level_max: config.level_max(),

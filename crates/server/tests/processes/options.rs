@@ -231,6 +231,8 @@ fn the_third_node_that_joins_brings_three_copies() {
         lab.eventually(&[1], &plan);
         let shown = String::from_utf8(lab.client(&[1], &plan).stdout).unwrap();
         assert_eq!(shown.contains("--n 3"), node == 3, "{shown}");
+        let asked = format!("--wait --node {}\n", at(lab.http_port(1)));
+        assert!(shown.ends_with(&asked), "{shown}");
         // A repetition finds N raised, and still is the same request.
         for _ in 0..2 {
             let request = node.to_string();
@@ -240,5 +242,30 @@ fn the_third_node_that_joins_brings_three_copies() {
         assert_eq!(["n", "r", "w"].map(|name| &config[name]), quorums);
     }
     drop(joiners);
+    lab.stop();
+}
+
+#[test]
+fn auto_mode_does_not_begin_a_join_that_cannot_fit() {
+    let lab = Lab::start_with("unfit", &["--nodes", "1", "--ring-mode", "auto"]);
+    lab.wait_writable(1);
+    let at = |port: u16| format!("127.0.0.1:{port}");
+    let joiner = Process::spawn(
+        program()
+            .args(["serve", "--name", "small", "--data-dir"])
+            .arg(lab.dir().join("small"))
+            .args(["--resp-listen", &at(lab.resp_port(2))])
+            .args(["--http-listen", &at(lab.http_port(2))])
+            .args(["--peer-listen", &at(lab.peer_port(2))])
+            .args(["--seeds", &at(lab.peer_port(1))])
+            .args(["--disk-reserve-bytes", "100TiB"])
+            .stderr(Stdio::null()),
+    );
+    lab.wait_until("the join is postponed", || {
+        lab.has_logged(1, "postponed. The data does not fit: small lacks")
+    });
+    let (_, change) = lab.http(1, "GET", "/v1/transition", b"");
+    assert!(change.contains(r#""requests":[]"#), "{change}");
+    drop(joiner);
     lab.stop();
 }

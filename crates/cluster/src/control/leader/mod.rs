@@ -9,6 +9,7 @@ mod tasks;
 
 use mds_raft::Raft;
 use mds_raft::rt::Rt;
+use mds_raft::state::Command;
 use mds_types::{Epoch, RequestId};
 use openraft::{ChangeMembers, EmptyNode};
 use openraft_rt::AsyncRuntime;
@@ -149,7 +150,7 @@ impl Leader {
             mode,
             long_dead: &long_dead,
             unheard: &self.liveness.unheard(now_ns),
-            looks_after_ring: self.liveness.is_due(now_ns),
+            looks_after_ring: self.liveness.is_due(now_ns) || local.due_change.is_approved(),
             joiners_settled: self.liveness.joiners_settled(now_ns),
             request: RequestId(local.rng.next_u128()),
             known_to_all: levels.of_all(local.me, local.start.boot, &state),
@@ -166,6 +167,11 @@ impl Leader {
         // the check of the ring.
         if task.as_ref().is_none_or(LeaderTask::comes_after_ring) {
             self.liveness.looked(now_ns);
+        }
+        if let Some(LeaderTask::Propose(Command::BeginTransition { change, .. })) = &task
+            && !local.may_begin(change)
+        {
+            return;
         }
         if let Some(task) = task {
             local.consensus.perform(|raft| perform(raft, task));

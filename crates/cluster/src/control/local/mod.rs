@@ -10,13 +10,14 @@
 
 pub(crate) mod consensus;
 mod distances;
+mod due_change;
 mod log_check;
 
 use std::sync::Arc;
 
 use mds_disk::Disk;
 use mds_disk::datadir::{DataDir, note_start};
-use mds_raft::state::{GOES_OVER, NewMember};
+use mds_raft::state::{GOES_OVER, NewMember, RingChange};
 use mds_raft::{LogStore, Machine, OpenMode};
 use mds_types::random::SplitMix64;
 use mds_types::{ClusterId, NodeId, planted};
@@ -84,6 +85,7 @@ pub(crate) struct LocalNode {
     pub(crate) consensus: Consensus,
     pub(crate) distances: Distances,
     pub(crate) log_check: log_check::LogCheck,
+    pub(crate) due_change: due_change::DueChange,
     /// To other nodes.
     pub(crate) outbox: Outbox,
     /// To administrators, by the id that the request came with.
@@ -134,12 +136,19 @@ impl LocalNode {
             consensus,
             distances: Distances::default(),
             log_check: log_check::LogCheck::default(),
+            due_change: due_change::DueChange::default(),
             outbox,
             answers: Vec::new(),
             counters: ControlCounters::default(),
             end: None,
             config,
         })
+    }
+
+    /// Whether this node may now begin a ring change that no administrator has asked for. A forced
+    /// one only completes an administrator's `reform`.
+    pub(crate) fn may_begin(&mut self, change: &RingChange) -> bool {
+        !self.config.awaits_approval || change.forced || self.due_change.admits(change, self.now_ns)
     }
 
     /// The cluster that the directory belongs to.

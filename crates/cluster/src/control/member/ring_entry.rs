@@ -47,7 +47,8 @@ impl RingEntry {
         let now_ns = local.now_ns;
         let peers = local.gossip.peers();
         let gone = self.liveness.look(now_ns, local.me, &state, peers, MODE);
-        if self.is_asking || !self.liveness.is_due(now_ns) {
+        let is_due = self.liveness.is_due(now_ns) || local.due_change.is_approved();
+        if self.is_asking || !is_due {
             return None;
         }
         self.liveness.looked(now_ns);
@@ -61,6 +62,9 @@ impl RingEntry {
             wanted: Some(&wanted),
             request,
         });
+        if matches!(&step, Step::Begin(_, change) if !local.may_begin(change)) {
+            return None;
+        }
         let refusal = self.refusal.take();
         let forced = false;
         let asked = match step {

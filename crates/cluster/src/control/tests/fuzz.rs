@@ -27,6 +27,7 @@ fn config(info: MemberInfo) -> ControlConfig {
         auto_add_members: true,
         ring_mode: RingMode::Operator,
         wanted_quorums: None,
+        awaits_approval: false,
     }
 }
 

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mds_raft::state::{Quorums, RequestFate, WaitsFor};
+use mds_raft::state::{Quorums, RequestFate, RingChange, WaitsFor};
 use mds_types::sweep;
 use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RingStage, TopologyVersion};
 
 use super::sim::{MS, SECOND, World, born, gather};
-use crate::admin::{AdminError, AdminReply, RingRequest};
+use crate::admin::{AdminError, AdminReply, AdminRequest, RingRequest};
 use crate::config::RingMode;
 use crate::view::{MemberStage, MemberState};
 
@@ -494,6 +494,47 @@ fn in_auto_mode_epochs_do_not_keep_joiners_out() {
         let mut world = auto_with_epochs(seed, None, Some(1_000));
         world.add_node();
         world.run_until(40 * SECOND, |world| has_ring(world, &ids(world, 0..4)));
+    }
+}
+
+/// Runs until a node has a due change with so many joiners, and returns both.
+fn due_change(world: &mut World, joiners: usize) -> (usize, RingChange) {
+    let due = |world: &World| {
+        world.running().into_iter().find_map(|node| {
+            let change = world.view(node).due_change.clone()?;
+            (change.join.len() == joiners).then_some((node, change))
+        })
+    };
+    world.run_until(30 * SECOND, |world| due(world).is_some());
+    due(world).unwrap()
+}
+
+#[test]
+fn no_node_begins_a_change_by_itself_before_that_very_change_is_approved() {
+    let auto = RingMode::Auto {
+        remove_after_ms: None,
+    };
+    let of_start = Some(Quorums::of(3, 2, 2));
+    for (mode, wanted) in [(auto, None), (RingMode::Operator, of_start)] {
+        let mut world = born(585, 3);
+        world.ring_mode = mode;
+        world.wanted_quorums = wanted;
+        world.awaits_approval = true;
+        for node in 0..3 {
+            world.restart(node);
+        }
+        world.add_node();
+        let (_, outdated) = due_change(&mut world, 1);
+        world.add_node();
+        let (node, change) = due_change(&mut world, 2);
+        world.administer(node, AdminRequest::Approve(outdated));
+        world.run_for(5 * SECOND);
+        assert_eq!(world.view(0).transition.requests, []);
+        world.administer(node, AdminRequest::Approve(change));
+        world.run_until(60 * SECOND, |world| {
+            let has_none = |node| world.view(node).due_change.is_none();
+            has_ring(world, &ids(world, 0..5)) && (0..5).all(has_none)
+        });
     }
 }
 

@@ -99,6 +99,7 @@ pub(super) struct World {
     pub(super) epoch_interval_ms: Option<u64>,
     pub(super) ring_mode: RingMode,
     pub(super) wanted_quorums: Option<Quorums>,
+    pub(super) awaits_approval: bool,
     /// Nodes whose data core neither drains nor gets ready.
     pub(super) stuck: BTreeSet<usize>,
     pub(super) snapshot_every: u64,
@@ -130,6 +131,7 @@ impl World {
             epoch_interval_ms: None,
             ring_mode: RingMode::Operator,
             wanted_quorums: None,
+            awaits_approval: false,
             stuck: BTreeSet::new(),
             snapshot_every: 40,
             sync_ns_max: 8 * MS,
@@ -225,6 +227,7 @@ impl World {
             auto_add_members: true,
             ring_mode: self.ring_mode,
             wanted_quorums: self.wanted_quorums.clone(),
+            awaits_approval: self.awaits_approval,
         }
     }
 

@@ -354,6 +354,7 @@ impl Machine {
             auto_add_members: true,
             ring_mode: self.ring_mode,
             wanted_quorums: None,
+            awaits_approval: false,
         }
     }
 
