@@ -426,12 +426,22 @@ impl Eye<'_> {
             dead.push(id.clone());
             with.push(new.clone());
         }
-        (!dead.is_empty()).then(|| {
-            act(
-                Action::Ring(Change::Replace { dead, with }),
-                reasons.join("; "),
-            )
-        })
+        if dead.is_empty() {
+            return None;
+        }
+        // The volumes of a zone go one after another, and each would abort the change.
+        let others = self.cluster.on_ring().filter(|(id, _)| !dead.contains(id));
+        let down = others
+            .map(|(_, member)| member)
+            .filter(|member| !member.alive);
+        if let Some(reason) = self.are(down, "down") {
+            let names = self.names_of(&dead);
+            return Some(Decision::Wait(format!(
+                "replacing {names} is postponed: {reason}"
+            )));
+        }
+        let change = Change::Replace { dead, with };
+        Some(act(Action::Ring(change), reasons.join("; ")))
     }
 
     /// A dead member that is not on the ring, and whose directory nobody runs on any more.

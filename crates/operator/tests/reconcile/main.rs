@@ -310,11 +310,17 @@ fn a_lost_zone_is_replaced_in_one_change() {
         settle(&world, "creation").await;
         let zones = world.zones();
         let (before, changes_before) = world.members_and_changes();
-        for ordinal in [1, 4, 7] {
-            assert_eq!(zones[&format!("shop-{ordinal}")], "b");
-            world.lose(ordinal, true);
+        for pod in ["shop-1", "shop-4", "shop-7"] {
+            assert_eq!(zones[pod], "b");
+            world.silence(pod);
         }
-        world.step();
+        // The new pods start one after another.
+        for ordinal in [1, 4, 7] {
+            assert_eq!(world.members_and_changes().1, changes_before);
+            world.lose(ordinal, true);
+            let mut rounds = 0..10;
+            settle_unless(&world, "a new pod", |_| rounds.next().is_none()).await;
+        }
         settle(&world, "the replacement").await;
         let (after, changes) = world.members_and_changes();
         assert_eq!(changes, changes_before + 1);
