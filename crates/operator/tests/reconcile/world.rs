@@ -46,6 +46,7 @@ struct Change {
 struct Ring {
     is_born: bool,
     births: u32,
+    changes: usize,
     /// As in `/v1/status`.
     config: Value,
     members: BTreeMap<String, Member>,
@@ -137,10 +138,10 @@ impl World {
             .collect()
     }
 
-    /// The members, and the number of ring changes that were accepted so far.
+    /// The members, and the number of ring changes that have begun.
     pub(crate) fn members_and_changes(&self) -> (BTreeSet<String>, usize) {
         let ring = &self.inner().ring;
-        (ring.members.keys().cloned().collect(), ring.requests.len())
+        (ring.members.keys().cloned().collect(), ring.changes)
     }
 
     /// Makes the resource.
@@ -551,6 +552,7 @@ impl Ring {
             }
         }
         self.version += 1;
+        self.changes += 1;
         let steps_left = CHANGE_STEPS;
         self.change = Some(Change {
             words,
