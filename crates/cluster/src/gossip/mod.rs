@@ -98,6 +98,7 @@ type TimerKey = (u64, u8, u64);
 /// Gossip of one node.
 pub(crate) struct Gossip {
     foca: Foca<Id, IdCodec, LibraryRng, NoCustomBroadcast>,
+    config: foca::Config,
     seeds: Vec<String>,
     seed_every_ns: u64,
     next_knock_ns: u64,
@@ -247,6 +248,7 @@ impl Gossip {
         };
         Gossip {
             foca: Foca::new(id, timing.config(), LibraryRng(rng), IdCodec),
+            config: timing.config(),
             seeds,
             seed_every_ns: timing.seed_ms.max(1) * 1_000_000,
             next_knock_ns: now_ns,
@@ -441,6 +443,7 @@ impl Gossip {
         if self.left {
             return;
         }
+        self.adapt_to_size();
         while let Some(first) = self.effects.timers.first_entry() {
             if first.key().0 > now_ns {
                 break;
@@ -464,6 +467,15 @@ impl Gossip {
         if now_ns >= self.next_knock_ns {
             self.next_knock_ns = now_ns + self.seed_every_ns;
             self.knock();
+        }
+    }
+
+    fn adapt_to_size(&mut self) {
+        let wanted = timing::transmissions(self.effects.peers.len());
+        if std::mem::replace(&mut self.config.max_transmissions, wanted) != wanted
+            && let Err(error) = self.foca.set_config(self.config.clone())
+        {
+            tracing::debug!(%error, "cannot adapt gossip to the size of the cluster");
         }
     }
 

@@ -107,6 +107,27 @@ fn the_only_peer_is_found_dead_after_a_change_of_identity() {
 }
 
 #[test]
+fn the_loss_of_a_third_of_a_large_cluster_reaches_every_node() {
+    let mut all = Vec::from_iter((1..=120).map(|number| gossip(number, ClusterId(1), &[])));
+    let ids = Vec::from_iter(all.iter().map(|node| node.foca.identity().clone()));
+    for node in &mut all {
+        let me = node.foca.identity().clone();
+        let others = ids.iter().filter(|id| **id != me).cloned();
+        let members = others.map(Member::alive);
+        let applied = node.foca.apply_many(members, false, &mut node.effects);
+        applied.unwrap();
+    }
+    all.truncate(80);
+    let address = |node: &Gossip| node.foca.identity().info.peer_addr.clone();
+    let mut nodes = BTreeMap::from_iter(all.into_iter().map(|node| (address(&node), node)));
+    run(&mut nodes, 0, 20_000);
+    for (addr, node) in &nodes {
+        let alive = node.peers().values().filter(|peer| peer.alive);
+        assert_eq!(alive.count(), 79, "{addr}");
+    }
+}
+
+#[test]
 fn a_copy_of_this_nodes_directory_is_noticed() {
     let mut node = gossip(1, ClusterId::NONE, &[]);
     let mut knock = |boot: u64, addr: &str| {

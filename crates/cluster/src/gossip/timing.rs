@@ -40,6 +40,16 @@ impl Default for GossipTiming {
     }
 }
 
+/// How often a node with so many peers passes on each piece of news.
+///
+/// A node that misses a death finds it only by its own probes, a second for each peer later. The
+/// chance of a miss falls exponentially with this number, and the loss of a zone has to reach a
+/// number of pairs that grows with the square of the peers.
+pub(super) fn transmissions(peers: usize) -> NonZeroU8 {
+    let doublings = (peers / 2).max(4).ilog2() as u8;
+    NonZeroU8::new(5 * doublings).unwrap_or(NonZeroU8::MIN)
+}
+
 impl GossipTiming {
     pub(super) fn config(&self) -> foca::Config {
         let ms = Duration::from_millis;
@@ -55,7 +65,7 @@ impl GossipTiming {
             // Foca needs the indirect probe to come before the next direct one.
             probe_rtt: ms(self.probe_rtt_ms.min(self.probe_ms / 2)),
             num_indirect_probes: count(3),
-            max_transmissions: NonZeroU8::new(10).unwrap_or(NonZeroU8::MIN),
+            max_transmissions: transmissions(0),
             suspect_to_down_after: ms(self.suspect_ms),
             remove_down_after: Some(ms(self.forget_ms)),
             max_packet_size: count(DATAGRAM_BYTES_MAX - PREFIX_BYTES),

@@ -100,13 +100,21 @@ impl Verdict {
         if self.complaints.is_empty() {
             return;
         }
-        let concerned = BTreeSet::from_iter(self.links(|_| true).into_iter().flatten());
+        let mut critics = BTreeMap::<NodeId, usize>::new();
+        for (peer, _) in self
+            .complaints
+            .values()
+            .flat_map(|complaints| &complaints.links)
+        {
+            *critics.entry(*peer).or_default() += 1;
+        }
+        let is_concerned =
+            |node| critics.contains_key(&node) || self.complaints.contains_key(&node);
         let mut nodes: Vec<NodeId> = view.members.keys().copied().collect();
-        nodes.retain(|node| view.is_alive(*node) || concerned.contains(node));
+        nodes.retain(|node| view.is_alive(*node) || is_concerned(*node));
         let is_blamed = |node: &NodeId| {
-            let critics = nodes.iter().filter(|from| self.complains(**from, *node));
-            planted!(OneComplaintDemotes => critics.count() > 0,
-                else 2 * critics.count() > nodes.len() - 1)
+            let count = critics.get(node).copied().unwrap_or(0);
+            planted!(OneComplaintDemotes => count > 0, else 2 * count > nodes.len() - 1)
         };
         let blamed: Vec<NodeId> = nodes.iter().copied().filter(is_blamed).collect();
         if 2 * blamed.len() < nodes.len() || planted!(OneComplaintDemotes) {
