@@ -233,7 +233,8 @@ function notes(node, { state, key, layer }) {
 function dress(g, node, mine, view, disc) {
   const { state, key, total } = view
   const said = notes(node, view)
-  const site = state.cluster.regions?.[node.id - 1] ?? state.cluster.zones?.[node.id - 1]?.replace('zone-', 'z')
+  const site =
+    state.cluster.regions?.[node.id - 1] ?? state.cluster.zones?.[node.id - 1]?.replace('zone-', 'z')
   g.setAttribute('class', `peer ${node.is} ${mine ? 'replica' : ''} ${view.open === node.id ? 'open' : ''}`)
   /** @type {SVGElement[]} */
   const parts = [s('text', { class: 'unseen' }, 'Node '), s('circle', { class: 'disc', r: disc })]
@@ -252,11 +253,7 @@ function dress(g, node, mine, view, disc) {
     )
   }
   parts.push(
-    s(
-      'text',
-      { class: 'who', y: mine ? -24 : 6 },
-      site ? `${node.id} ${short(site, 4)}` : String(node.id),
-    ),
+    s('text', { class: 'who', y: mine ? -24 : 6 }, site ? `${node.id} ${short(site, 4)}` : String(node.id)),
   )
   if (mine) {
     const mark = sign(mine.kind, 5)
