@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use mds_access::Secret;
 use mds_access::password::{salt_of, sha256_hex};
-use mds_cluster::state::{Declaration, Declarations, InForce, levels};
+use mds_cluster::state::{Declaration, Declarations, FirstOption, FirstSetting, InForce, levels};
 use mds_cluster::{AdminRequest, ClusterView, RingRequest};
 use mds_runtime::NodeHandle;
 use mds_types::RequestId;
@@ -314,12 +314,18 @@ impl History {
         self.changes.remove(option);
     }
 
-    /// Has the cluster record a value together with the options, unless it has one of that name.
-    pub(crate) fn declare_also(&mut self, name: &str, value: u64) {
-        let revision = None;
-        let position = Position { value, revision };
-        self.record.positions.insert(name.to_owned(), position);
-        self.set_change(name, Change::First);
+    /// This node's proposal for a setting that these options change.
+    pub(crate) fn proposal(&self, setting: FirstSetting, options: &[&str]) -> FirstOption {
+        let value_of = |option: &&str| {
+            let position = self.record.positions.get(*option)?;
+            Some(declaration(option, position.value))
+        };
+        let hash_of = |option: &&str| declaration(option, LEFT_OUT).option;
+        FirstOption {
+            setting,
+            options: options.iter().map(hash_of).collect(),
+            values: options.iter().filter_map(value_of).collect(),
+        }
     }
 
     /// The edits, and the values that the cluster has no record of.

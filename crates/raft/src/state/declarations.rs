@@ -55,6 +55,11 @@ impl Declarations {
         self.forgotten + self.remembered.len() as u64
     }
 
+    /// Whether a value of one of these options was declared.
+    pub fn has_any_of(&self, options: &[u64]) -> bool {
+        options.iter().any(|option| self.latest(*option).is_some())
+    }
+
     /// The value of this option that was declared last.
     pub fn latest(&self, option: u64) -> Option<u64> {
         let latest = self.remembered.iter().rfind(|other| other.option == option);

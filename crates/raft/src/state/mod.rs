@@ -25,6 +25,7 @@ mod command;
 mod databases;
 mod declarations;
 mod encoding;
+mod first_options;
 mod follower;
 pub mod levels;
 mod limit_origins;
@@ -61,6 +62,7 @@ pub use command::{Command, NewMember, PlannedChange, Response, RingChange};
 pub use databases::MoreDatabases;
 pub use declarations::{Declaration, Declarations};
 pub use encoding::{StateDecodeError, encoded};
+pub use first_options::{FirstOption, FirstSetting};
 pub use follower::Follower;
 pub use limit_origins::{
     ConfigureLimits, EditedLimits, Limit, LimitEdit, LimitOrigins, do_most_evict,
@@ -238,6 +240,7 @@ impl ClusterState {
             }
             Command::Declare(values, in_force) => self.declare(values, in_force),
             Command::ConfigureLimits(configure) => self.configure_limits(*configure),
+            Command::ProposeOption(proposal) => self.take_first_option(proposal),
             Command::AddDatabases(wanted) => self.add_databases(*wanted),
             Command::AdmitRedisReplica(link) => self.redis_replicas.admit(link),
             Command::NoteReplacement(epoch) => self.redis_replicas.note_replacement(*epoch),

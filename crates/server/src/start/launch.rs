@@ -31,9 +31,6 @@ const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
 /// How long clients are kept waiting for a step of the setup that other members can delay.
 const SETUP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long a node waits after `init` for the first one, which may have failed or run `serve`.
-const FIRST_NODE_PATIENCE: Duration = Duration::from_secs(15);
-
 const DATABASES_LATER: &str = "the setting databases takes effect once the cluster has feature \
     level 16, and no import, handover, ring change or repair is in progress";
 
@@ -112,9 +109,6 @@ impl Launch {
         if is_founder || is_forming {
             let is_raised = |view: &ClusterView| view.level >= level;
             let _ = timeout(SETUP_PATIENCE, until(&mut handle, is_raised)).await;
-        }
-        if is_forming && !is_founder {
-            let _ = timeout(FIRST_NODE_PATIENCE, until(&mut handle, setup::is_own_turn)).await;
         }
         if self.role != Role::Serve {
             let chosen = default_keyspace::choose(handle.clone(), routes.clone(), is_founder);

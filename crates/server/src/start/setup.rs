@@ -8,8 +8,8 @@
 //! 2. Any other value that is not in force is a *conflict*, and so is an edit that would undo
 //!    what a command has changed. No option is ignored in any other way.
 //! 3. A start with a conflict changes and records nothing, unless the user has said what is to win.
-//! 4. After `init`, one node applies its options first. The others wait for that, and then compare
-//!    theirs as any new node does.
+//! 4. The nodes that form a cluster first [propose](FirstOption) their options, also before a
+//!    conflict. Then each compares its own with those that Raft has taken.
 
 mod databases;
 mod limits;
@@ -21,15 +21,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use mds_cluster::state::{EventSetting, levels};
-use mds_cluster::{ClusterView, MemberState};
+use mds_cluster::state::{EventSetting, FirstOption, FirstSetting, levels};
+use mds_cluster::{AdminRequest, ClusterView, MemberState, RingRequest};
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
-use mds_types::NodeId;
+use mds_types::{NodeId, RequestId};
+use tokio::time::timeout;
 
 pub(crate) use self::databases::add_databases;
 use self::limits::{Limits, Plan};
-use crate::option_history::{self, Change, History, OwnOptions, Value};
+use crate::option_history::{Change, History, OwnOptions, RECORD_PATIENCE, Value};
 use crate::serve::cluster_settings;
 
 /// The options of the node's last start.
@@ -38,9 +39,6 @@ const RECORD_FILE: &str = "declared-options.json";
 /// How often, and how far apart, a member tries to make a change. Its peers may start later.
 const ATTEMPTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
-
-/// Declared with the options of the first node that applies any.
-const FIRST_START: &str = "first start";
 
 const UNSETTLED: &str =
     "the cluster has another value, and the node cannot tell which is the newer";
@@ -118,6 +116,32 @@ impl ClusterSetup {
         options
     }
 
+    /// Proposes the options to a cluster that this node forms with others. Founders have compared
+    /// their options beforehand, and may leave out those of the others.
+    async fn propose(
+        &self,
+        own: &OwnOptions,
+        handle: &mut NodeHandle,
+        is_founder: bool,
+    ) -> Result<(), String> {
+        let view = handle.view();
+        let history = own.compare(&view);
+        let mut proposals = self.user_proposals(&history, &view)?;
+        let limits = self.limits();
+        if limits.is_some() || self.has_file && !is_founder {
+            let setting = FirstSetting::Limits(limits::edit_of(limits, &view));
+            proposals.push(history.proposal(setting, &[limits::OPTION]));
+        }
+        for proposal in proposals {
+            let is_taken = |view: &ClusterView| view.declarations.has_any_of(&proposal.options);
+            if !is_taken(&handle.view()) {
+                let ask = RingRequest::ProposeOption(FirstOption::clone(&proposal));
+                agree(handle, "apply the options", ask, is_taken).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Applies the options through a node that serves.
     pub(super) async fn apply(
         &self,
@@ -127,21 +151,25 @@ impl ClusterSetup {
         is_founder: bool,
     ) -> Result<Outcome, String> {
         let view = handle.view();
-        let is_alone = is_founder || limits::has_always_been_alone(&view);
-        let mut history = own.compare(&view);
-        let is_first = own.is_new && is_on_first_ring(&view) && !has_options(&view);
-        if is_founder || is_first {
-            history.declare_also(FIRST_START, 1);
+        let is_forming = is_founder || own.is_new && is_on_first_ring(&view);
+        let proposes = is_forming && view.members.len() > 1 && view.level >= levels::SAFE_DEFAULTS;
+        if proposes {
+            self.propose(own, handle, is_founder).await?;
         }
+        let view = handle.view();
+        let is_alone = is_founder && !proposes || limits::has_always_been_alone(&view);
+        let needs_all_options = self.has_file && !is_founder;
+        let mut history = own.compare(&view);
         if let Some(events) = self.events.filter(|_| !own.has_record()) {
             cluster_settings::use_old_record(events, &mut history, &view);
         }
 
         let limits = self.limits();
         let change = history.change(limits::OPTION);
-        let mut plan = if is_founder || is_first && change == Change::First {
+        let is_first = is_founder || is_forming && change == Change::First;
+        let mut plan = if is_first && !proposes {
             Plan::of_first_start(limits, &view)
-        } else if limits.is_none() && self.has_file && !own.has_record() {
+        } else if limits.is_none() && needs_all_options && !own.has_record() {
             Plan::of_file_without_limits(&view)
         } else {
             Plan::of(limits, change, own.last_value(limits::OPTION), &view)
@@ -152,7 +180,7 @@ impl ClusterSetup {
         }
         if !is_alone {
             conflicts.extend(self.unsettled(&history, handle).await);
-            if self.has_file && own.is_new {
+            if needs_all_options && own.is_new {
                 let mut options = self.missing_users(&view);
                 if !is_on_first_ring(&view) {
                     options.extend(self.unknown_users(&view));
@@ -225,15 +253,25 @@ pub(super) fn is_on_first_ring(view: &ClusterView) -> bool {
     view.topology.version.0 == 1 && view.standing == MemberState::Active
 }
 
-/// Whether a node has applied its options since the cluster was created.
-fn has_options(view: &ClusterView) -> bool {
-    option_history::latest(&view.declarations, FIRST_START).is_some()
-}
-
-/// Whether a new node of the first ring need not wait for another to apply its options.
-pub(super) fn is_own_turn(view: &ClusterView) -> bool {
-    let first = view.topology.members.iter().map(|member| member.node).min();
-    first == Some(view.me) || has_options(view) || view.level < levels::SAFE_DEFAULTS
+/// Has Raft take a request, and waits until this node's view shows it.
+async fn agree(
+    handle: &mut NodeHandle,
+    what: &str,
+    ask: RingRequest,
+    is_shown: impl Fn(&ClusterView) -> bool,
+) -> Result<(), String> {
+    let propose = || async {
+        let request = RequestId(0);
+        let ask = ask.clone();
+        let answer = handle.admin(AdminRequest::Ring { request, ask }).await;
+        let answer = answer.ok_or("the node is busy or shutting down")?;
+        answer.map(drop).map_err(|error| error.to_string())
+    };
+    with_retries(handle, what, propose).await?;
+    let shown = async { while !is_shown(&handle.view()) && handle.view_changed().await {} };
+    // A command may have changed the setting since. The request was applied in any case.
+    timeout(RECORD_PATIENCE, shown).await.ok();
+    Ok(())
 }
 
 async fn change(handle: &NodeHandle, what: &str, errand: Errand) -> Result<(), String> {

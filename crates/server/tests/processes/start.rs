@@ -337,7 +337,7 @@ fn the_nodes_that_init_forms_apply_their_users_below_level_16() {
 }
 
 #[test]
-fn init_returns_when_the_options_of_one_node_are_in_force() {
+fn init_returns_when_the_first_proposal_is_in_force() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();
     let nodes = [15, 16];

@@ -10,14 +10,13 @@
 //!    limit is a conflict.
 
 use mds_cluster::state::{ConfigureLimits, Limit, LimitEdit, do_most_evict, levels};
-use mds_cluster::{AdminRequest, ClusterView, RingRequest};
+use mds_cluster::{ClusterView, RingRequest};
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
-use mds_types::{EvictionPolicy, RequestId};
-use tokio::time::timeout;
+use mds_types::EvictionPolicy;
 
-use super::{UNSETTLED, change, with_retries};
-use crate::option_history::{self, Change, History, LEFT_OUT, RECORD_PATIENCE};
+use super::{UNSETTLED, agree, change};
+use crate::option_history::{self, Change, History, LEFT_OUT};
 
 /// The name of both options in the [`History`].
 pub(super) const OPTION: &str = "maxmemory";
@@ -104,6 +103,18 @@ pub(super) fn limit_for_new_databases(own: Option<Limits>, view: &ClusterView) -
     configured.filter(|_| is_in_force(configured, view))
 }
 
+pub(super) fn edit_of(limits: Option<Limits>, view: &ClusterView) -> LimitEdit {
+    match limits.map(Limits::limit) {
+        None => LimitEdit::LeaveOut,
+        Some(None) => LimitEdit::NoEviction,
+        Some(Some((bytes_max, policy))) => LimitEdit::Evict {
+            bytes_max,
+            policy,
+            may_lower: has_always_been_alone(view),
+        },
+    }
+}
+
 fn present_limits(view: &ClusterView) -> Vec<Limit> {
     let databases = view.databases.all();
     Vec::from_iter(databases.map(|database| view.limit_or_cap_of(database)))
@@ -160,7 +171,7 @@ impl Plan {
         Plan::default()
     }
 
-    /// For a node that forms a cluster. Other hosts may have served commands already.
+    /// For a node that forms a cluster alone, or below level 16.
     pub(super) fn of_first_start(limits: Option<Limits>, view: &ClusterView) -> Plan {
         match limits {
             None => Plan::default(),
@@ -201,15 +212,7 @@ impl Plan {
     }
 
     fn of_edit(limits: Option<Limits>, last: Option<u64>, view: &ClusterView) -> Plan {
-        let edit = match limits.map(Limits::limit) {
-            None => LimitEdit::LeaveOut,
-            Some(None) => LimitEdit::NoEviction,
-            Some(Some((bytes_max, policy))) => LimitEdit::Evict {
-                bytes_max,
-                policy,
-                may_lower: has_always_been_alone(view),
-            },
-        };
+        let edit = edit_of(limits, view);
         let former = declared_limit(last, view);
         let configure = ConfigureLimits { edit, former };
         Plan {
@@ -228,7 +231,9 @@ impl Plan {
         if handle.view().level < levels::SAFE_DEFAULTS {
             change_one_by_one(self.changes, handle).await?;
         } else if let Some(configure) = self.configure {
-            change_all(configure, handle).await?;
+            let is_shown = |view: &ClusterView| Plan::new(configure, view).configure.is_none();
+            let ask = RingRequest::ConfigureLimits(configure);
+            agree(handle, "change the size limits", ask, is_shown).await?;
         }
         let view = handle.view();
         let Some(limits) = limits else {
@@ -280,23 +285,6 @@ fn conflict_of(configure: ConfigureLimits, view: &ClusterView) -> Option<String>
         "the edit would evict keys that a command has protected",
         &is_overruled,
     )
-}
-
-/// Returns when this node's view shows the edit.
-async fn change_all(configure: ConfigureLimits, handle: &mut NodeHandle) -> Result<(), String> {
-    let propose = || async {
-        let request = RequestId(0);
-        let ask = RingRequest::ConfigureLimits(configure);
-        let answer = handle.admin(AdminRequest::Ring { request, ask }).await;
-        let answer = answer.ok_or("the node is busy or shutting down")?;
-        answer.map(drop).map_err(|error| error.to_string())
-    };
-    with_retries(handle, "change the size limits", propose).await?;
-    let is_pending = |view: &ClusterView| Plan::new(configure, view).configure.is_some();
-    let shown = async { while is_pending(&handle.view()) && handle.view_changed().await {} };
-    // A command may have changed a limit since. The edit was applied in any case.
-    timeout(RECORD_PATIENCE, shown).await.ok();
-    Ok(())
 }
 
 /// For a cluster below level 16.

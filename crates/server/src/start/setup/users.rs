@@ -3,7 +3,7 @@
 //! **Invariants**
 //!
 //! 1. While a node has never had peers, its users and its password apply at every start, as in
-//!    Redis. So do those of the nodes that form a cluster together, once.
+//!    Redis. The nodes that form a cluster together propose theirs once.
 //! 2. Otherwise only edits apply, and what the cluster has never had. An edit does not replace what
 //!    a command has changed since the option was last in force, because it may be the older one.
 //! 3. A password that is left out stays until it is replaced. An empty one is no edit, because a
@@ -14,9 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use mds_access::{DEFAULT, Secret, UNRESTRICTED, User};
+use mds_access::password::salt_of;
+use mds_access::{DEFAULT, RuleError, Secret, UNRESTRICTED, User};
 use mds_cluster::ClusterView;
-use mds_cluster::state::{InForce, UserPart, levels};
+use mds_cluster::state::{FirstOption, FirstSetting, InForce, UserPart, levels};
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
 use mds_types::NodeId;
@@ -203,12 +204,7 @@ impl ClusterSetup {
         asks_nothing || self.parts_in_force(name, view) == UserPart::ALL
     }
 
-    /// The parts in which a user of the cluster is as the options declare it.
-    fn parts_in_force(&self, name: &str, view: &ClusterView) -> Vec<UserPart> {
-        let users = users_of(view);
-        let Some(present) = users.find(name.as_bytes()) else {
-            return Vec::new();
-        };
+    fn declared_user(&self, name: &str, hash: &impl Fn(&str) -> Secret) -> Result<User, RuleError> {
         let mut words = match self.users.get(name) {
             Some(rules) => Vec::from_iter(rules.iter().map(String::as_str)),
             None => UNRESTRICTED.to_vec(),
@@ -216,14 +212,50 @@ impl ClusterSetup {
         let password = self.given_password().filter(|_| name == DEFAULT);
         let password = password.map(|password| format!(">{password}"));
         words.extend(password.iter().flat_map(|rule| ["resetpass", rule]));
+        let mut declared = User::new(name);
+        declared.apply(&words, hash)?;
+        Ok(declared)
+    }
+
+    /// The users of the options, for a new cluster.
+    pub(super) fn user_proposals(
+        &self,
+        history: &History,
+        view: &ClusterView,
+    ) -> Result<Vec<FirstOption>, String> {
+        let mut names = BTreeSet::from_iter(self.users.keys().map(String::as_str));
+        names.extend(self.given_password().map(|_| DEFAULT));
+        let proposal = |name: &str| {
+            let salt = salt_of(&view.cluster.to_string(), name);
+            let user = self.declared_user(name, &|hex| Secret::new(hex, salt));
+            let mut user =
+                user.map_err(|error| format!("cannot set up the user {name}: {error}"))?;
+            user.deny(&self.denied_commands);
+            let setting = FirstSetting::User {
+                name: name.to_owned(),
+                line: user.describe(),
+            };
+            let line_option = user_option(name);
+            let mut options = vec![line_option.as_str()];
+            options.extend((name == DEFAULT).then_some(PASSWORD));
+            Ok(history.proposal(setting, &options))
+        };
+        names.into_iter().map(proposal).collect()
+    }
+
+    /// The parts in which a user of the cluster is as the options declare it.
+    fn parts_in_force(&self, name: &str, view: &ClusterView) -> Vec<UserPart> {
+        let users = users_of(view);
+        let Some(present) = users.find(name.as_bytes()) else {
+            return Vec::new();
+        };
         let hash = |hex: &str| {
             let same = present.passwords.iter().find(|secret| secret.is_of(hex));
             same.cloned().unwrap_or_else(|| Secret::quick(hex, [0; 16]))
         };
-        let mut declared = User::new(name);
-        if declared.apply(&words, &hash).is_err() {
+        let Ok(declared) = self.declared_user(name, &hash) else {
             return Vec::new();
-        }
+        };
         // This start denies the renamed commands to all users anyway.
         let [declared, present] = [declared, User::clone(present)].map(|mut user| {
             user.deny(&self.denied_commands);
