@@ -717,6 +717,7 @@ impl WorkingSet {
             self.undo_flush();
         }
         self.cells.truncate(step.first_droppable);
+        self.edited.retain(|index| *index < step.first_droppable);
         self.cells_taken = self.cells_taken.min(step.first_droppable);
         self.keys_found = step.keys_found;
     }

@@ -262,6 +262,17 @@ mod tests {
     }
 
     #[test]
+    fn a_rollback_forgets_the_edits_of_the_keys_that_it_drops() {
+        let (mut db, _) = limited();
+        db.begin_step();
+        run(&mut db, "EXISTS k1 k2").unwrap();
+        let index = db.index_of(&Bytes::from("k2"));
+        db.edited.push(index);
+        db.end_step(false);
+        assert_eq!(run(&mut db, "EXISTS k1"), Ok(Reply::Integer(1)));
+    }
+
+    #[test]
     fn nested_savepoints_undo_only_their_own_changes_of_found_keys() {
         for (is_inner_kept, is_outer_kept, deleted) in [
             (true, true, "k1 k2 k3 k4"),

@@ -70,6 +70,18 @@ fn a_replica_that_has_missed_batches_does_not_answer_from_its_copy() {
     assert_eq!(read(&mut trio, third, command("GET a")), "2");
 }
 
+#[test]
+fn a_forwarded_read_has_the_version_of_the_writes_that_it_has_seen() {
+    let (mut trio, [_, _, third]) = sequenced();
+    let ops = ["INCR a", "INCR a", "STRLEN a", "INCR a", "STRLEN a"];
+    let tags = ops.map(|op| trio.submit(third, command(op), pipelined()));
+    let versions = tags.map(|tag| match wait(&mut trio, tag) {
+        Ok(Outcome::Updated { version, .. }) => version,
+        other => panic!("{other:?}"),
+    });
+    assert!(versions.is_sorted(), "{versions:?}");
+}
+
 thread_local! {
     static CLUSTER: RefCell<Option<(Trio, u64)>> = const { RefCell::new(None) };
 }

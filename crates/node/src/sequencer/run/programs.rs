@@ -427,20 +427,23 @@ impl Run {
         }
         self.messages.append(&mut effects.messages);
         for (done, has_changed) in replies {
+            // A read may have seen the writes of its group, and the replica port goes by that.
             let version = if has_changed {
                 self.top
             } else {
-                self.version_found(source).unwrap_or(before)
+                self.version_found(source, before).unwrap_or(self.top)
             };
             self.answer(Ok(Done { version, ..done }), has_changed);
         }
         Ok(true)
     }
 
-    /// The version of the first command's key, if its client relies on that.
-    fn version_found(&self, source: &Source) -> Option<Version> {
+    /// The version of the first command's key, if its client relies on that. `before` if the key
+    /// is absent.
+    fn version_found(&self, source: &Source, before: Version) -> Option<Version> {
         let command = self.first_command()?;
         command.program().filter(|program| program.is_versioned())?;
-        Some(source.get(command.keys.first()?)??.version)
+        let record = command.keys.first().and_then(|key| source.get(key)?);
+        Some(record.map_or(before, |record| record.version))
     }
 }
