@@ -351,7 +351,7 @@ fn init_returns_when_the_first_proposal_is_in_force() {
     let (code, said) = ask(15, &["init", "--nodes", "2", "--wait-s", "60"]);
     assert_eq!(code, 0, "{said}");
     let (_, said) = ask(15, &["database", "3"]);
-    assert!(said.contains("allkeys-lru"), "{said}");
+    assert!(said.contains("least recently used"), "{said}");
     let is_refused = |node: &&Node| node.logged().contains("`maxmemory` conflicts with");
     eventually(|| running.iter().filter(is_refused).count() == 1);
 }
