@@ -31,6 +31,10 @@ const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
 /// How long clients are kept waiting for a step of the setup that other members can delay.
 const SETUP_PATIENCE: Duration = Duration::from_secs(5);
 
+const AWAITING_MEMBERS: &str = "this node admits no clients until the new cluster has its \
+    feature level, which the options need. Start all members, with the same release and the same \
+    feature_level_max";
+
 const DATABASES_LATER: &str = "the setting databases takes effect once the cluster has feature \
     level 16, and no import, handover, ring change or repair is in progress";
 
@@ -107,8 +111,13 @@ impl Launch {
             && view.standing == MemberState::Active;
         let is_forming = self.own_options.is_new && setup::is_on_first_ring(&view);
         if is_founder || is_forming {
-            let is_raised = |view: &ClusterView| view.level >= level;
-            let _ = timeout(SETUP_PATIENCE, until(&mut handle, is_raised)).await;
+            let is_raised = |view: &ClusterView| view.level >= level || view.access.holds_level();
+            let raised = timeout(SETUP_PATIENCE, until(&mut handle, is_raised)).await;
+            // Below that level, the options of the last node would win.
+            if raised.is_err() && self.own_options.may_have_changed() {
+                gate.explain(AWAITING_MEMBERS);
+                until(&mut handle, is_raised).await;
+            }
         }
         if self.role != Role::Serve {
             let chosen = default_keyspace::choose(handle.clone(), routes.clone(), is_founder);

@@ -21,7 +21,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use mds_cluster::state::{EventSetting, FirstOption, FirstSetting, levels};
+use mds_access::DEFAULT;
+use mds_cluster::state::{Declaration, EventSetting, FirstOption, FirstSetting, levels};
 use mds_cluster::{AdminRequest, ClusterView, MemberState, RingRequest};
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
@@ -132,14 +133,31 @@ impl ClusterSetup {
             let setting = FirstSetting::Limits(limits::edit_of(limits, &view));
             proposals.push(history.proposal(setting, &[limits::OPTION]));
         }
+        proposals.sort_by_key(|proposal| match &proposal.setting {
+            FirstSetting::User { name, .. } if name == DEFAULT => 0,
+            FirstSetting::Limits(_) => 1,
+            FirstSetting::User { .. } => 2,
+        });
         for proposal in proposals {
             let is_taken = |view: &ClusterView| view.declarations.has_any_of(&proposal.options);
             if !is_taken(&handle.view()) {
                 let ask = RingRequest::ProposeOption(FirstOption::clone(&proposal));
                 agree(handle, "apply the options", ask, is_taken).await?;
+                if let FirstSetting::User { name, .. } = &proposal.setting {
+                    tracing::info!(target: "mds_audit", name, "user proposed to the new cluster");
+                }
+            }
+            // A node with another value may have an outdated file, with users that must not exist.
+            let view = handle.view();
+            let is_other = |own: &Declaration| {
+                let latest = view.declarations.latest(own.option);
+                latest.is_some_and(|value| value != own.value)
+            };
+            if proposal.values.iter().any(is_other) {
+                return Ok(());
             }
         }
-        Ok(())
+        self.complete_default_user(handle).await
     }
 
     /// Applies the options through a node that serves.

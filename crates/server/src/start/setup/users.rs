@@ -243,6 +243,37 @@ impl ClusterSetup {
         names.into_iter().map(proposal).collect()
     }
 
+    /// Whether the cluster has `default` as a host without this node's line for it leaves it: with
+    /// nothing but the password and the denials of `rename-command`.
+    fn lacks_line_of_default(&self, view: &ClusterView) -> bool {
+        let mut without_line = self.clone();
+        let has_line = without_line.users.remove(DEFAULT).is_some();
+        if users_of(view).is_open() {
+            without_line.password = None;
+        }
+        has_line
+            && without_line.parts_in_force(DEFAULT, view) == UserPart::ALL
+            && !self.is_user_in_force(DEFAULT, view)
+    }
+
+    /// Applies the line `user default` to a new cluster in which a host without one was first.
+    pub(super) async fn complete_default_user(&self, handle: &NodeHandle) -> Result<(), String> {
+        let view = handle.view();
+        if !self.lacks_line_of_default(&view) {
+            return Ok(());
+        }
+        let edits = Edits {
+            users: [DEFAULT.to_owned()].into(),
+            has_new_password: false,
+        };
+        let rules = self.user_changes(&view, &edits, false).remove(DEFAULT);
+        let errand = Errand::SetUser {
+            name: DEFAULT.into(),
+            words: rules.into_iter().flatten().map(Into::into).collect(),
+        };
+        change(handle, "set up the user default", errand).await
+    }
+
     /// The parts in which a user of the cluster is as the options declare it.
     fn parts_in_force(&self, name: &str, view: &ClusterView) -> Vec<UserPart> {
         let users = users_of(view);
@@ -412,6 +443,24 @@ mod tests {
                 .get(DEFAULT)?
                 .join(" "),
         )
+    }
+
+    #[test]
+    fn the_line_of_default_completes_only_what_other_options_have_set() {
+        let lacks_line = |present: &str| {
+            let mut view = cluster(3);
+            let users = &mut Arc::make_mut(&mut view.access).users;
+            users.insert(DEFAULT.to_owned(), present.to_owned());
+            let rules = ["on", ">secret", "~*", "+@all"].map(str::to_owned);
+            let setup = ClusterSetup {
+                users: [(DEFAULT.to_owned(), rules.to_vec())].into(),
+                denied_commands: ["flushall".to_owned()].into(),
+                ..ClusterSetup::default()
+            };
+            setup.lacks_line_of_default(&view)
+        };
+        assert!(lacks_line("on nopass ~* &* +@all -flushall"));
+        assert!(!lacks_line("off nopass ~* &* +@all -flushall"));
     }
 
     #[test]
