@@ -247,12 +247,14 @@ impl ClusterSetup {
     /// nothing but the password and the denials of `rename-command`.
     fn lacks_line_of_default(&self, view: &ClusterView) -> bool {
         let mut without_line = self.clone();
-        let has_line = without_line.users.remove(DEFAULT).is_some();
-        if users_of(view).is_open() {
-            without_line.password = None;
-        }
-        has_line
-            && without_line.parts_in_force(DEFAULT, view) == UserPart::ALL
+        let Some(line) = without_line.users.remove(DEFAULT) else {
+            return false;
+        };
+        let in_line = line.iter().find_map(|rule| rule.strip_prefix('>'));
+        let password = self.given_password().or(in_line);
+        let password = password.filter(|_| !users_of(view).is_open());
+        without_line.password = password.map(str::to_owned);
+        without_line.parts_in_force(DEFAULT, view) == UserPart::ALL
             && !self.is_user_in_force(DEFAULT, view)
     }
 
