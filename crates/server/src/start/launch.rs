@@ -32,8 +32,7 @@ const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
 const SETUP_PATIENCE: Duration = Duration::from_secs(5);
 
 const AWAITING_MEMBERS: &str = "this node admits no clients until the new cluster has its \
-    feature level, which the options need. Start all members, with the same release and the same \
-    feature_level_max";
+    feature level. Start all members, with the same release and the same feature_level_max";
 
 const DATABASES_LATER: &str = "the setting databases takes effect once the cluster has feature \
     level 16, and no import, handover, ring change or repair is in progress";
@@ -113,8 +112,9 @@ impl Launch {
         if is_founder || is_forming {
             let is_raised = |view: &ClusterView| view.level >= level || view.access.holds_level();
             let raised = timeout(SETUP_PATIENCE, until(&mut handle, is_raised)).await;
-            // Below that level, the options of the last node would win.
-            if raised.is_err() && self.own_options.may_have_changed() {
+            // Below that level, the options of the last node would win, and the tools would use
+            // the Cluster port.
+            if raised.is_err() && (is_founder || self.own_options.may_have_changed()) {
                 gate.explain(AWAITING_MEMBERS);
                 until(&mut handle, is_raised).await;
             }
@@ -122,8 +122,11 @@ impl Launch {
         if self.role != Role::Serve {
             let chosen = default_keyspace::choose(handle.clone(), routes.clone(), is_founder);
             let chosen = tokio::spawn(chosen);
-            let is_alone = view.members.len() == 1;
-            if (is_founder || is_alone) && handle.view().level >= levels::SAFE_DEFAULTS {
+            let can_choose = handle.view().level >= levels::SAFE_DEFAULTS;
+            if can_choose && is_founder {
+                // A key that a tool wrote before the choice would be out of its sight afterwards.
+                let _ = chosen.await;
+            } else if can_choose && view.members.len() == 1 {
                 let _ = timeout(SETUP_PATIENCE, chosen).await;
             }
         }
