@@ -251,22 +251,8 @@ fn address(view: &ClusterView, node: NodeId) -> (String, u16) {
     (host.to_owned(), port)
 }
 
-/// Makes all other masters replicas of the first range. redis-py gives a node the role in which the
-/// map names it first, and scans each master. So it finds one, and gets each key once.
-fn name_masters_in_first(ranges: &mut [Range]) {
-    let [first, others @ ..] = ranges else {
-        return;
-    };
-    for master in others.iter().filter_map(|range| range.nodes.first()) {
-        if !first.nodes.contains(master) {
-            first.nodes.push(*master);
-        }
-    }
-}
-
 fn slots(call: &mut Call<'_>) -> Planned {
-    let mut ranges = ranges_now(call);
-    name_masters_in_first(&mut ranges);
+    let ranges = ranges_now(call);
     let node = |&node: &NodeId| {
         let (host, port) = address(call.view, node);
         Reply::Array(vec![

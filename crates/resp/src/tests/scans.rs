@@ -167,23 +167,3 @@ proptest! {
         }
     }
 }
-
-/// redis-py scans each node that the slot map first names as a master.
-#[test]
-fn the_slot_map_first_names_only_one_node_as_a_master() {
-    let mut client = Client::new();
-    let view = std::sync::Arc::make_mut(&mut client.core.view);
-    view.config.as_mut().unwrap().replicas = 1;
-    let map = client.text("cluster slots");
-    let lines = Vec::from_iter(map.lines());
-    let mut is_master = std::collections::BTreeMap::new();
-    for (index, line) in lines.iter().enumerate() {
-        // A node's ID. Six lines before a master's ID is the last slot of its range.
-        if line.len() == 40 {
-            let follows_slot = lines[index - 6].starts_with(':');
-            is_master.entry(*line).or_insert(follows_slot);
-        }
-    }
-    assert_eq!(is_master.len(), 3);
-    assert_eq!(is_master.values().filter(|master| **master).count(), 1);
-}
