@@ -156,8 +156,8 @@ pub enum RingRequest {
     AddDatabases(crate::state::MoreDatabases),
     /// Change the size limits of all databases as a member's options ask.
     ConfigureLimits(crate::state::ConfigureLimits),
-    /// Apply an option of a member of a new cluster, unless another member was first.
-    ProposeOption(crate::state::FirstOption),
+    /// Apply the options of a member of a new cluster, unless another member was first.
+    ProposeOptions(Vec<crate::state::FirstOption>),
 }
 
 impl RingRequest {

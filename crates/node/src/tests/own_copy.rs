@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use mds_commands::Audience;
-use mds_exec::Script;
+use mds_exec::{Program, Script, Transaction, Watched};
 use mds_mutations::{Mutation, assert_noticed};
 
 use super::sequencer::{ask, command, key, pipelined, sequenced, text_of, transaction, wait};
@@ -73,12 +73,20 @@ fn a_replica_that_has_missed_batches_does_not_answer_from_its_copy() {
 #[test]
 fn a_forwarded_read_has_the_version_of_the_writes_that_it_has_seen() {
     let (mut trio, [_, _, third]) = sequenced();
-    let ops = ["INCR a", "INCR a", "STRLEN a", "INCR a", "STRLEN a"];
-    let tags = ops.map(|op| trio.submit(third, command(op), pipelined()));
-    let versions = tags.map(|tag| match wait(&mut trio, tag) {
+    let watched = vec![(key("absent"), Watched::Absent)];
+    let read = Program::builtin(["GET", "warm"]);
+    let watching = Op::Update {
+        keys: vec![key("warm"), key("absent")],
+        program: Transaction::new(vec![read], watched).into(),
+    };
+    let ops = ["INCR a", "INCR a", "STRLEN a", "INCR a", "STRLEN a"].map(command);
+    let ops = ops.into_iter().chain([watching]);
+    let tags = Vec::from_iter(ops.map(|op| trio.submit(third, op, pipelined())));
+    let versions = tags.into_iter().map(|tag| match wait(&mut trio, tag) {
         Ok(Outcome::Updated { version, .. }) => version,
         other => panic!("{other:?}"),
     });
+    let versions = Vec::from_iter(versions);
     assert!(versions.is_sorted(), "{versions:?}");
 }
 

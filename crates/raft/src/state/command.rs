@@ -279,8 +279,8 @@ pub enum Command {
     AddDatabases(super::MoreDatabases),
     /// Changes the size limits of all databases as a member's options ask.
     ConfigureLimits(super::ConfigureLimits),
-    /// Applies an option of a member of a new cluster, unless another member was first.
-    ProposeOption(super::FirstOption),
+    /// Applies the options of a member of a new cluster, unless another member was first.
+    ProposeOptions(Vec<super::FirstOption>),
 }
 
 impl fmt::Display for Command {
@@ -347,7 +347,7 @@ impl fmt::Display for Command {
             Command::SetDefaultKeyspace { chosen, .. } => write!(f, "default to {chosen:?}"),
             Command::Declare(values, _) => write!(f, "note {} configured values", values.len()),
             Command::ConfigureLimits(configure) => write!(f, "apply {:?}", configure.edit),
-            Command::ProposeOption(_) => write!(f, "propose a first option"),
+            Command::ProposeOptions(_) => write!(f, "propose the first options"),
             Command::AddDatabases(wanted) => write!(f, "have {} databases", wanted.count),
             Command::AdmitRedisReplica(link) => write!(f, "admit the replica {:?}", link.address),
             Command::NoteReplacement(epoch) => write!(f, "note a replacement in epoch {}", epoch.0),

@@ -56,7 +56,7 @@ impl Declarations {
     }
 
     /// Whether a value of one of these options was declared.
-    pub fn has_any_of(&self, options: &[u64]) -> bool {
+    pub(super) fn has_any_of(&self, options: &[u64]) -> bool {
         options.iter().any(|option| self.latest(*option).is_some())
     }
 

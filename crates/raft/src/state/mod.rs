@@ -240,7 +240,7 @@ impl ClusterState {
             }
             Command::Declare(values, in_force) => self.declare(values, in_force),
             Command::ConfigureLimits(configure) => self.configure_limits(*configure),
-            Command::ProposeOption(proposal) => self.take_first_option(proposal),
+            Command::ProposeOptions(proposals) => self.take_first_options(proposals),
             Command::AddDatabases(wanted) => self.add_databases(*wanted),
             Command::AdmitRedisReplica(link) => self.redis_replicas.admit(link),
             Command::NoteReplacement(epoch) => self.redis_replicas.note_replacement(*epoch),

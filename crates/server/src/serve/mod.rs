@@ -239,10 +239,16 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let begins_anew = config.on_removed == OnRemoved::Rejoin;
     let init = Arc::new(Notify::new());
     let yields = startup.as_ref().is_some_and(|it| it.yields_to_init);
-    let (is_set_up, setup) = watch::channel(startup.is_none());
-    let database = RunningNode::new(handle.clone(), tls.keyring.clone()).with_setup(setup);
+    let (is_set_up, mut setup) = watch::channel(startup.is_none());
+    let database = RunningNode::new(handle.clone(), tls.keyring.clone()).with_setup(setup.clone());
     let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
     let openness = secrecy::warn_of_openness(effective.clone(), handle.clone());
+    let openness = async move {
+        // Behind closed ports, the password of the options is yet to be applied.
+        if !is_held || setup.wait_for(|is_done| *is_done).await.is_ok() {
+            openness.await;
+        }
+    };
     let level = level::tell(config.clone(), handle.clone());
     // The task of a startup applies the option before it admits clients.
     let events = cluster_settings::option(&effective).filter(|_| startup.is_none());

@@ -108,13 +108,15 @@ impl Launch {
         let is_founder = matches!(self.role, Role::Create(_) | Role::JoinOrForm(..))
             && view.topology.version.0 == 1
             && view.standing == MemberState::Active;
-        let is_forming = self.own_options.is_new && setup::is_on_first_ring(&view);
-        if is_founder || is_forming {
+        // A founder may have been restarted before its setup.
+        let is_forming = is_founder || self.own_options.is_new && setup::is_on_first_ring(&view);
+        if is_forming {
             let is_raised = |view: &ClusterView| view.level >= level || view.access.holds_level();
             let raised = timeout(SETUP_PATIENCE, until(&mut handle, is_raised)).await;
             // Below that level, the options of the last node would win, and the tools would use
             // the Cluster port.
-            if raised.is_err() && (is_founder || self.own_options.may_have_changed()) {
+            if raised.is_err() && (self.role != Role::Serve || self.own_options.may_have_changed())
+            {
                 gate.explain(AWAITING_MEMBERS);
                 until(&mut handle, is_raised).await;
             }
@@ -123,7 +125,7 @@ impl Launch {
             let chosen = default_keyspace::choose(handle.clone(), routes.clone(), is_founder);
             let chosen = tokio::spawn(chosen);
             let can_choose = handle.view().level >= levels::SAFE_DEFAULTS;
-            if can_choose && is_founder {
+            if can_choose && is_forming {
                 // A key that a tool wrote before the choice would be out of its sight afterwards.
                 let _ = chosen.await;
             } else if can_choose && view.members.len() == 1 {

@@ -8,8 +8,8 @@
 //! 2. Any other value that is not in force is a *conflict*, and so is an edit that would undo
 //!    what a command has changed. No option is ignored in any other way.
 //! 3. A start with a conflict changes and records nothing, unless the user has said what is to win.
-//! 4. The nodes that form a cluster first [propose](FirstOption) their options, also before a
-//!    conflict. Then each compares its own with those that Raft has taken.
+//! 4. The nodes that form a cluster first [propose](ClusterSetup::propose) their options.
+//!    Then each compares its own with those that Raft has taken.
 
 mod databases;
 mod limits;
@@ -21,8 +21,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use mds_access::DEFAULT;
-use mds_cluster::state::{Declaration, EventSetting, FirstOption, FirstSetting, levels};
+use mds_cluster::state::{EventSetting, FirstSetting, levels};
 use mds_cluster::{AdminRequest, ClusterView, MemberState, RingRequest};
 use mds_node::front::Errand;
 use mds_runtime::NodeHandle;
@@ -133,29 +132,15 @@ impl ClusterSetup {
             let setting = FirstSetting::Limits(limits::edit_of(limits, &view));
             proposals.push(history.proposal(setting, &[limits::OPTION]));
         }
-        proposals.sort_by_key(|proposal| match &proposal.setting {
-            FirstSetting::User { name, .. } if name == DEFAULT => 0,
-            FirstSetting::Limits(_) => 1,
-            FirstSetting::User { .. } => 2,
-        });
-        for proposal in proposals {
-            let is_taken = |view: &ClusterView| view.declarations.has_any_of(&proposal.options);
-            if !is_taken(&handle.view()) {
-                let ask = RingRequest::ProposeOption(FirstOption::clone(&proposal));
-                agree(handle, "apply the options", ask, is_taken).await?;
-                if let FirstSetting::User { name, .. } = &proposal.setting {
-                    tracing::info!(target: "mds_audit", name, "user proposed to the new cluster");
-                }
-            }
-            // A node with another value may have an outdated file, with users that must not exist.
-            let view = handle.view();
-            let is_other = |own: &Declaration| {
-                let latest = view.declarations.latest(own.option);
-                latest.is_some_and(|value| value != own.value)
-            };
-            if proposal.values.iter().any(is_other) {
-                return Ok(());
-            }
+        if !view.declarations.have_settled(&proposals) {
+            let users = Vec::from_iter(self.users.keys());
+            tracing::info!(target: "mds_audit", ?users, "options proposed to the new cluster");
+            let ask = RingRequest::ProposeOptions(proposals.clone());
+            let is_shown = |view: &ClusterView| view.declarations.have_settled(&proposals);
+            agree(handle, "apply the options", ask, is_shown).await?;
+        }
+        if handle.view().declarations.contradict(&proposals) {
+            return Ok(());
         }
         self.complete_default_user(handle).await
     }

@@ -326,7 +326,7 @@ fn command_for(
         | RingRequest::AdmitRedisReplica(_)
         | RingRequest::NoteReplacement(_)
         | RingRequest::AddDatabases(_)
-        | RingRequest::ProposeOption(_)
+        | RingRequest::ProposeOptions(_)
         | RingRequest::ConfigureLimits(_)
         | RingRequest::Declare(..)
             if state.level < mds_raft::state::levels::SAFE_DEFAULTS =>
@@ -344,7 +344,7 @@ fn command_for(
             return Ok(Command::Declare(values.clone(), in_force.clone()));
         }
         RingRequest::ConfigureLimits(configure) => return Ok(Command::ConfigureLimits(*configure)),
-        RingRequest::ProposeOption(first) => return Ok(Command::ProposeOption(first.clone())),
+        RingRequest::ProposeOptions(first) => return Ok(Command::ProposeOptions(first.clone())),
         RingRequest::AddDatabases(wanted) => return Ok(Command::AddDatabases(*wanted)),
         RingRequest::MergeSettings(change) => {
             return Ok(Command::MergeSettings(change.clone()));

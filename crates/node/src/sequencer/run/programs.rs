@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use mds_commands::search::CATALOG_KEY;
-use mds_commands::{Events, Published, Reply, is_page};
+use mds_commands::{Events, Flags, Published, Reply, is_page};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, Effects, Execution, Maintenance, Program};
 use mds_types::database::client_name;
@@ -438,11 +438,11 @@ impl Run {
         Ok(true)
     }
 
-    /// The version of the first command's key, if its client relies on that. `before` if the key
-    /// is absent.
+    /// For a write on the condition of a version: that of its key, or `before` if that is absent.
     fn version_found(&self, source: &Source, before: Version) -> Option<Version> {
         let command = self.first_command()?;
-        command.program().filter(|program| program.is_versioned())?;
+        let spec = command.program()?.spec()?;
+        spec.has(Flags::VERSIONED).then_some(())?;
         let record = command.keys.first().and_then(|key| source.get(key)?);
         Some(record.map_or(before, |record| record.version))
     }
