@@ -220,7 +220,9 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     own_options.is_new |= !stored.has_cluster() && !own_options.has_record();
     let has_edits = own_options.may_have_changed();
     // An edit may be refused. A rolling restart must not take the node for ready before that.
-    let is_held_for_edits = !holds_clients && has_edits && stored.has_cluster();
+    // The same holds for a first start that was interrupted.
+    let needs_setup = has_edits || own_options.is_new && role != Role::Serve;
+    let is_held_for_edits = !holds_clients && needs_setup && stored.has_cluster();
     let held = if holds_clients || is_held_for_edits {
         Held::AllPorts
     } else if has_edits || !stored.has_cluster() && translation.setup.password.is_some() {
