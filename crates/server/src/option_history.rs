@@ -55,7 +55,7 @@ pub(crate) fn latest(declarations: &Declarations, option: &str) -> Option<u64> {
     declarations.latest(xxh3_64(option.as_bytes()))
 }
 
-fn declaration(option: &str, value: u64) -> Declaration {
+pub(crate) fn declaration(option: &str, value: u64) -> Declaration {
     Declaration {
         option: xxh3_64(option.as_bytes()),
         value,

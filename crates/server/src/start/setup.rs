@@ -117,20 +117,26 @@ impl ClusterSetup {
     }
 
     /// Proposes the options to a cluster that this node forms with others. Founders have compared
-    /// their options beforehand, and may leave out those of the others.
+    /// their options beforehand, and may leave out those of the others. Returns whether another
+    /// node was first with other options.
     async fn propose(
         &self,
         own: &OwnOptions,
         handle: &mut NodeHandle,
         is_founder: bool,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let view = handle.view();
         let history = own.compare(&view);
         let mut proposals = self.user_proposals(&history, &view)?;
         let limits = self.limits();
-        if limits.is_some() || self.has_file && !is_founder {
+        let needs_all_options = self.has_file && !is_founder;
+        if limits.is_some() || needs_all_options {
             let setting = FirstSetting::Limits(limits::edit_of(limits, &view));
-            proposals.push(history.proposal(setting, &[limits::OPTION]));
+            let mut proposal = history.proposal(setting, &[limits::OPTION]);
+            // Every file has this proposal, so it also tells which users the file lacks.
+            let names = needs_all_options.then(|| self.user_names());
+            proposal.values.extend(names);
+            proposals.push(proposal);
         }
         if !view.declarations.have_settled(&proposals) {
             let users = Vec::from_iter(self.users.keys());
@@ -140,9 +146,10 @@ impl ClusterSetup {
             agree(handle, "apply the options", ask, is_shown).await?;
         }
         if handle.view().declarations.contradict(&proposals) {
-            return Ok(());
+            return Ok(true);
         }
-        self.complete_default_user(handle).await
+        self.complete_default_user(handle).await?;
+        Ok(false)
     }
 
     /// Applies the options through a node that serves.
@@ -156,9 +163,7 @@ impl ClusterSetup {
         let view = handle.view();
         let is_forming = is_founder || own.is_new && is_on_first_ring(&view);
         let proposes = is_forming && view.members.len() > 1 && view.level >= levels::SAFE_DEFAULTS;
-        if proposes {
-            self.propose(own, handle, is_founder).await?;
-        }
+        let is_overtaken = proposes && self.propose(own, handle, is_founder).await?;
         let view = handle.view();
         let is_alone = is_founder && !proposes || limits::has_always_been_alone(&view);
         let needs_all_options = self.has_file && !is_founder;
@@ -185,7 +190,8 @@ impl ClusterSetup {
             conflicts.extend(self.unsettled(&history, handle).await);
             if needs_all_options && own.is_new {
                 let mut options = self.missing_users(&view);
-                if !is_on_first_ring(&view) {
+                let lacks_record = view.level < levels::SAFE_DEFAULTS && !is_on_first_ring(&view);
+                if lacks_record || is_overtaken {
                     options.extend(self.unknown_users(&view));
                 }
                 let options = options.into_iter();

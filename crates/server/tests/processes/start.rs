@@ -357,6 +357,25 @@ fn init_returns_when_the_first_proposal_is_in_force() {
 }
 
 #[test]
+fn after_init_only_one_of_two_files_with_other_users_applies() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let nodes = [17, 18];
+    let seeds = nodes.map(|node| address(node, 9101)).join(",");
+    let running = nodes.map(|node| {
+        let file = format!("{node}.conf");
+        fs::write(root.join(&file), format!("user only-{node} on")).unwrap();
+        configured_with(root, node, &seeds, &[&file])
+    });
+    let (code, said) = ask(17, &["init", "--nodes", "2", "--wait-s", "60"]);
+    assert_eq!(code, 0, "{said}");
+    let is_refused = |node: &&Node| node.logged().contains("conflicts with the cluster");
+    eventually(|| running.iter().filter(is_refused).count() == 1);
+    let (_, users) = ask(17, &["user", "list"]);
+    assert_eq!(users.matches("only-").count(), 1, "{users}");
+}
+
+#[test]
 fn init_replaces_an_unused_cluster_and_never_one_with_data() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();

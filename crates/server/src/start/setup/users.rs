@@ -17,10 +17,11 @@ use std::path::Path;
 use mds_access::password::salt_of;
 use mds_access::{DEFAULT, RuleError, Secret, UNRESTRICTED, User};
 use mds_cluster::ClusterView;
-use mds_cluster::state::{FirstOption, FirstSetting, InForce, UserPart, levels};
+use mds_cluster::state::{Declaration, FirstOption, FirstSetting, InForce, UserPart, levels};
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
 use mds_types::NodeId;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ClusterSetup, UNSETTLED, change, old_users};
 use crate::option_history::{self, Change, History, LEFT_OUT, OwnOptions, Value};
@@ -165,10 +166,16 @@ impl ClusterSetup {
         options
     }
 
-    /// The users that a new node would add, although the cluster has no record of deletions.
+    /// The names of all users but `default`, as one value.
+    pub(super) fn user_names(&self) -> Declaration {
+        let names = self.users.keys().filter(|name| *name != DEFAULT);
+        let names = Vec::from_iter(names.map(String::as_str)).join(" ");
+        option_history::declaration("names of the users", xxh3_64(names.as_bytes()))
+    }
+
+    /// The users that this node would add.
     pub(super) fn unknown_users(&self, view: &ClusterView) -> Vec<String> {
-        let has_no_record = view.level < levels::SAFE_DEFAULTS;
-        let is_unknown = |name: &&String| has_no_record && !view.access.users.contains_key(*name);
+        let is_unknown = |name: &&String| !view.access.users.contains_key(*name);
         let unknown = self.users.keys().filter(is_unknown);
         unknown.map(|name| user_option(name)).collect()
     }
