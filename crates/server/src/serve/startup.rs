@@ -59,7 +59,7 @@ pub(crate) struct ClientGate {
     pub(super) is_open: watch::Sender<bool>,
     /// Why it stays closed. While this is empty, HTTP clients wait.
     pub(super) reason: watch::Sender<String>,
-    /// Whether the node has applied or refused its options.
+    /// Whether the node has applied or refused its options, or has opened its ports without them.
     pub(super) is_set_up: watch::Sender<bool>,
 }
 
@@ -96,6 +96,7 @@ impl ClientGate {
 
     /// Returns when all ports accept clients, and tells the service manager then.
     pub(crate) async fn open(&self) {
+        self.finish_setup();
         self.is_open.send_replace(true);
         self.is_open.closed().await;
         super::supervisor::ready();
