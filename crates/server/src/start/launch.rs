@@ -45,8 +45,8 @@ pub(super) struct Launch {
     pub(super) config: NodeConfig,
     pub(super) setup: ClusterSetup,
     pub(super) own_options: OwnOptions,
-    /// Whether the ports are closed only until the edited options are applied.
-    pub(super) is_held_for_edits: bool,
+    /// Whether the ports are closed only until an edit or an interrupted setup is applied.
+    pub(super) is_held_for_setup: bool,
     /// The options that further nodes should be given too.
     pub(super) options: String,
     /// Whether `--join` lists this node, so that its command works on every host.
@@ -86,7 +86,7 @@ impl Launch {
         if !matches!(self.role, Role::Resume(_) | Role::Serve) {
             await_admission(&mut handle).await;
         }
-        if self.is_held_for_edits {
+        if self.is_held_for_setup {
             let admitted = timeout(ADMISSION_EXPECTED_WITHIN, until(&mut handle, is_admitted));
             // Without a majority of the members, `status` and `reform` need the HTTP port.
             if admitted.await.is_err() {
@@ -108,8 +108,7 @@ impl Launch {
         let is_founder = matches!(self.role, Role::Create(_) | Role::JoinOrForm(..))
             && view.topology.version.0 == 1
             && view.standing == MemberState::Active;
-        // A founder may have been restarted before its setup.
-        let is_forming = is_founder || self.own_options.is_new && setup::is_on_first_ring(&view);
+        let is_forming = setup::is_forming(&self.own_options, &view, is_founder);
         if is_forming {
             let is_raised = |view: &ClusterView| view.level >= level || view.access.holds_level();
             let raised = timeout(SETUP_PATIENCE, until(&mut handle, is_raised)).await;

@@ -222,8 +222,8 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     // An edit may be refused. A rolling restart must not take the node for ready before that.
     // The same holds for a first start that was interrupted.
     let needs_setup = has_edits || own_options.is_new && role != Role::Serve;
-    let is_held_for_edits = !holds_clients && needs_setup && stored.has_cluster();
-    let held = if holds_clients || is_held_for_edits {
+    let is_held_for_setup = !holds_clients && needs_setup && stored.has_cluster();
+    let held = if holds_clients || is_held_for_setup {
         Held::AllPorts
     } else if has_edits || !stored.has_cluster() && translation.setup.password.is_some() {
         Held::RedisPorts
@@ -253,7 +253,7 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         config: effective.config.clone(),
         setup: translation.setup,
         own_options,
-        is_held_for_edits,
+        is_held_for_setup,
         options: banner::options_to_repeat(&effective),
         is_listed: request.listed_as.is_some(),
         membership: membership.filter(|_| !has_peers),

@@ -116,20 +116,18 @@ impl ClusterSetup {
         options
     }
 
-    /// Proposes the options to a cluster that this node forms with others. Founders have compared
-    /// their options beforehand, and may leave out those of the others. Returns whether another
-    /// node was first with other options.
+    /// Proposes the options to a cluster that this node forms with others. Returns whether
+    /// another node was first with other options.
     async fn propose(
         &self,
         own: &OwnOptions,
         handle: &mut NodeHandle,
-        is_founder: bool,
+        needs_all_options: bool,
     ) -> Result<bool, String> {
         let view = handle.view();
         let history = own.compare(&view);
         let mut proposals = self.user_proposals(&history, &view)?;
         let limits = self.limits();
-        let needs_all_options = self.has_file && !is_founder;
         if limits.is_some() || needs_all_options {
             let setting = FirstSetting::Limits(limits::edit_of(limits, &view));
             let mut proposal = history.proposal(setting, &[limits::OPTION]);
@@ -161,12 +159,13 @@ impl ClusterSetup {
         is_founder: bool,
     ) -> Result<Outcome, String> {
         let view = handle.view();
-        let is_forming = is_founder || own.is_new && is_on_first_ring(&view);
+        let is_forming = is_forming(own, &view, is_founder);
         let proposes = is_forming && view.members.len() > 1 && view.level >= levels::SAFE_DEFAULTS;
-        let is_overtaken = proposes && self.propose(own, handle, is_founder).await?;
+        // Founders have compared their options beforehand, and may leave out those of the others.
+        let needs_all_options = self.has_file && !is_founder;
+        let is_overtaken = proposes && self.propose(own, handle, needs_all_options).await?;
         let view = handle.view();
         let is_alone = is_founder && !proposes || limits::has_always_been_alone(&view);
-        let needs_all_options = self.has_file && !is_founder;
         let mut history = own.compare(&view);
         if let Some(events) = self.events.filter(|_| !own.has_record()) {
             cluster_settings::use_old_record(events, &mut history, &view);
@@ -257,8 +256,14 @@ fn refusal(conflicts: &BTreeMap<String, String>) -> String {
     )
 }
 
+/// Whether this is a node's first setup of a cluster that it has formed. A founder may have been
+/// restarted before it.
+pub(super) fn is_forming(own: &OwnOptions, view: &ClusterView, is_founder: bool) -> bool {
+    is_founder || own.is_new && is_on_first_ring(view)
+}
+
 /// Whether the node has taken part in forming the cluster, with other hosts or by `init`.
-pub(super) fn is_on_first_ring(view: &ClusterView) -> bool {
+fn is_on_first_ring(view: &ClusterView) -> bool {
     view.topology.version.0 == 1 && view.standing == MemberState::Active
 }
 
