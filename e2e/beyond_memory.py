@@ -4,13 +4,14 @@
     python3 e2e/beyond_memory.py BINARY --gb 1 --save small.json
     python3 e2e/beyond_memory.py BINARY --gb 10 --compare small.json
 
-Three nodes with `memory_max` 512 MiB hold two million keys for each GB in database 0, with a continuous backup. Clients
-keep reading, writing and letting keys expire. One node is away for longer than the backlog of batches lasts, one is
-replaced, all restart in turn, and the backup is restored.
+Three nodes with `memory_max` 512 MiB hold two million keys for each GB in database 0, with a continuous backup. A hash,
+a sorted set and a search index add a tenth of that size each. Clients keep reading, writing and letting keys expire.
+One node is away for longer than the backlog of batches lasts, one is replaced, all restart in turn, and the backup is
+restored.
 
 The run fails if an acknowledged write is lost, a node passes its memory limit, or a client of a living node gets an
 error. With `--compare`, it also fails if a step costs more than 1.5 times as much for each GB as in the saved run.
-It needs nothing but Python, and disk space of four times the size.
+It needs nothing but Python, and disk space of four times the size of the keys, and twenty times that of a collection.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 from harness import Client, Command, Node, space_by_folder, start_cluster, wait
+from long_collections import INDEX, LongCollections
 
 MB = 1_000_000
 MEMORY_MAX_MIB = 512
@@ -41,6 +43,8 @@ BATCH_KEYS = 1000
 BACKLOG_MB = 100
 #: Ten times a second, the steady clients read so many keys, overwrite them, and add as many that expire.
 STEADY_KEYS = 20
+#: They also read and overwrite so many elements of each long collection.
+STEADY_ELEMENTS = 2
 COST_PER_GB_GROWTH_MAX = 1.5
 #: An odd multiplier, which scatters numbers without making two of them equal.
 SCATTER = 0xD6E8FEB86659FD93
@@ -111,8 +115,9 @@ class Data:
 class Traffic:
     """One connection to each living node. No command is repeated, so any error ends the run."""
 
-    def __init__(self, data: Data) -> None:
+    def __init__(self, data: Data, collections: LongCollections) -> None:
         self.data = data
+        self.collections = collections
         self.clients: dict[Node, Client] = {}
         self.lock = threading.Lock()
         self.is_over = threading.Event()
@@ -136,11 +141,14 @@ class Traffic:
         lot = random.Random(1)
         while not self.is_over.wait(0.1):
             numbers = lot.sample(self.data.numbers, STEADY_KEYS)
+            elements = lot.sample(self.collections.numbers, STEADY_ELEMENTS)
             with self.lock:
                 client = lot.choice(list(self.clients.values()))
                 self.data.check(client, numbers)
                 self.data.write(client, numbers)
                 client.pipeline([("SET", f"session:{number}", "open", "EX", 2) for number in numbers])
+                self.collections.check(client, elements)
+                self.collections.write(client, elements)
 
 
 def process_field(node: Node, file: str, name: str) -> int:
@@ -207,7 +215,8 @@ class Scenario:
         self.home = home
         self.stack = stack
         self.data = Data(round(options.gb * KEYS_PER_GB))
-        self.traffic = Traffic(self.data)
+        self.collections = LongCollections(options.collection_gb or options.gb / 10)
+        self.traffic = Traffic(self.data, self.collections)
         self.steady: Future[None] | None = None
         self.limit = ["--memory-max", f"{MEMORY_MAX_MIB}MiB"]
         settings = [*self.limit, "--epoch-interval-ms", str(options.epoch_s * 1000), "--backup", str(home / "backup")]
@@ -221,7 +230,7 @@ class Scenario:
                 sys.exit(f"FAILED: a client of a living node: {error}")
             return holds()
 
-        wait(what, check, pause_s=0.5, patience_s=600 * (1 + self.options.gb))
+        wait(what, check, pause_s=0.5, patience_s=600 * (1 + self.options.gb + 5 * self.collections.gb))
 
     def await_verified(self) -> None:
         """Waits until all three replicas have been proved to hold the writes so far."""
@@ -264,6 +273,12 @@ class Scenario:
         node.await_write()
         self.traffic.add(node)
 
+    def load_collections(self) -> None:
+        with contextlib.closing(Client(self.nodes[0].port)) as client:
+            client.call(*INDEX)
+            for batch in batches(self.collections.numbers):
+                self.collections.write(client, batch)
+
     def load(self) -> None:
         with contextlib.closing(Client(self.nodes[0].port)) as client:
             for batch in batches(self.data.numbers):
@@ -288,10 +303,10 @@ class Scenario:
     def check_all(self, node: Node) -> None:
         with contextlib.closing(Client(node.port)) as client:
             self.data.check_all(client)
+            self.collections.check_all(client)
             client.pipeline([("DEL", "e2e:up")])
-            self.wait(
-                "only the lasting keys are left", lambda: client.pipeline([("DBSIZE",)]) == [len(self.data.numbers)]
-            )
+            lasting = len(self.data.numbers) + len(self.collections.numbers) + len(["hash", "zset"])
+            self.wait("only the lasting keys are left", lambda: client.call("DBSIZE") == lasting)
 
     def restore(self) -> Node:
         for node in self.nodes:
@@ -305,6 +320,8 @@ class Scenario:
 
     def run(self) -> None:
         first, second, third = self.nodes
+        with self.step("collections"):
+            self.load_collections()
         with self.step("load"):
             self.load()
         with self.step("one is away"):
@@ -347,6 +364,7 @@ def main() -> None:
     add = parser.add_argument
     add("binary", type=Path, help="a `mydatastore`")
     add("--gb", type=float, default=10, help="the size of keys and values (default: 10)")
+    add("--collection-gb", type=float, help="the size of each long collection (default: a tenth of --gb)")
     add("--epoch-s", type=int, default=10, help="the length of an epoch; each step waits for three (default: 10)")
     add("--port", type=int, default=16479, help="the first of four ports (default: 16479)")
     add("--dir", type=Path, help="where the temporary directory is made")
