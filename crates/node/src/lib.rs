@@ -35,7 +35,7 @@ pub mod store_io;
 mod tests;
 mod worker;
 
-pub use mds_commands::DecodedTrees;
+pub use mds_commands::{DecodedTrees, PageCache};
 pub use mds_dynamo::anti_entropy::{
     Copying, RingReport, STEP_TIMEOUT_NS, ScrubStats, SyncReport, SyncStats,
 };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
+use mds_commands::PageCache;
 use mds_dynamo::Core;
 use mds_storage::store::{Acceptors, Ledger};
 use mds_types::{FeatureLevel, Hlc, NodeId};
@@ -301,6 +302,11 @@ impl Node {
             gc_delayed_replies: layers.keyspace.delayed.count(),
             ..core.stats()
         }
+    }
+
+    /// Its cache for the pages of long collections.
+    pub fn page_cache(&self) -> &PageCache {
+        &self.layers.proposer.evaluator.pages
     }
 
     /// The report for the leader of a ring change, if it is new.

@@ -183,7 +183,7 @@ impl Submit for Node {
     }
 
     fn pages(&self) -> Option<&PageCache> {
-        Some(&self.layers.proposer.evaluator.pages)
+        Some(self.page_cache())
     }
 
     fn value_bytes_max(&self) -> usize {

@@ -7,6 +7,7 @@
 //! | read, walk | nothing | read what is not in memory ([`read_thread`]) |
 //! | store | the store's writing end | merges, one sync per group ([`store_thread`]) |
 //! | flush | the flusher | brings what the log holds into the engine |
+//! | caches | nothing | gives spare memory to the caches ([`cache_thread`]) |
 //! | control | gossip, Raft, the peer port | who is reachable, who is a member ([`control_loop`]) |
 //!
 //! [`Runtime::start`] opens the data directory, starts the threads and returns; [`NodeHandle`] is
@@ -15,6 +16,7 @@
 
 mod access;
 mod backlog;
+mod cache_thread;
 mod clients;
 mod clock;
 mod connection;
@@ -109,6 +111,8 @@ pub struct NodeConfig {
     pub engine_options: mds_storage::engine::EngineOptions,
     /// How the store works; its partition count is replaced by the cluster's.
     pub store: StoreOptions,
+    /// The record cache keeps the size in `store`, and takes no spare memory.
+    pub is_record_cache_fixed: bool,
     /// The disk reserve; 0 sizes it by the disk.
     pub disk_reserve_bytes: u64,
     /// Bounds on hints.
@@ -176,6 +180,7 @@ pub struct Runtime {
     /// The thread that salvages the store before it opens it.
     salvage: Option<JoinHandle<()>>,
     disk: Arc<dyn Disk>,
+    _caches: cache_thread::CacheThread,
     // Held for as long as the node runs.
     _lock: DirLock,
 }
@@ -263,6 +268,8 @@ impl Runtime {
         let requests = Arc::new(RequestThreads::default());
         let usage = usage::UsageMeter::new(config.data_dir.clone(), requests.clone());
         let memory = config.core.memory.clone();
+        let record_base_bytes =
+            (!config.is_record_cache_fixed).then_some(config.store.cache_bytes_max);
         let opener = StoreOpener {
             root: config.data_dir.clone(),
             engine: config.engine,
@@ -295,6 +302,13 @@ impl Runtime {
             view.borrow().clone(),
             opened.mark,
         );
+        let caches = cache_thread::Caches {
+            memory: memory.clone(),
+            pages: core.page_cache().clone(),
+            store: reader.clone(),
+            record_base_bytes,
+        };
+        let caches = (caches.spawn()).map_err(|it| NodeError::new("cannot start a thread", it))?;
         let data_parts = DataLoopParts {
             core,
             memory: memory.clone(),
@@ -373,6 +387,7 @@ impl Runtime {
             store,
             salvage,
             disk: opened.disk,
+            _caches: caches,
             _lock: opened.lock,
         })
     }

@@ -25,7 +25,9 @@
 mod shard;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use mds_types::cache::{CacheUse, Resizable};
 use mds_types::prefetch::prefetch;
 use mds_types::{PartitionId, Record, planted};
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -44,11 +46,12 @@ const RECORD_BYTES_MAX: usize = 16 * 1024;
 /// The keys of one table that are not here yet may fill one part in so many of the cache.
 const NEW_KEYS_PART: usize = 2;
 
-/// Locks; each guards its share of the bytes. One thread writes, a few read.
-const SHARDS: usize = 8;
+/// Each shard has a lock and its share of the bytes. They are many, because a lookup waits while
+/// its shard is resized.
+const SHARDS: usize = 256;
 
 /// With less than this each, bytes, fewer locks are better than smaller shares.
-const SHARD_BYTES_MIN: usize = 64 * 1024;
+const SHARD_BYTES_MIN: usize = 128 * 1024;
 
 /// A moment, as far as the cache is concerned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,7 +61,7 @@ pub(crate) struct Ticket(u64);
 pub(crate) struct RecordCache {
     /// A power of two of them. None: no cache.
     shards: Box<[Mutex<Shard>]>,
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     /// How often something was taken in or forgotten. Held while a lookup's finding comes in.
     changes: RwLock<u64>,
     /// The hash function of the tables, so that one hash prefetches in both.
@@ -75,7 +78,7 @@ impl RecordCache {
         let shard = |_| Mutex::new(Shard::new(bytes_max / shards));
         RecordCache {
             shards: (0..shards).map(shard).collect(),
-            bytes_max,
+            bytes_max: bytes_max.into(),
             changes: RwLock::new(0),
             hashing: KeyHashing(secret),
         }
@@ -125,7 +128,7 @@ impl RecordCache {
         for group in table.entries().chunks(GROUP_KEYS) {
             group.iter().for_each(|entry| prefetch(&entry.encoded[..]));
             let hashes = Hashes::of(group.iter().map(|entry| self.hashing.of(entry.key())));
-            self.for_each(&hashes, Shard::prefetch_bucket);
+            self.prefetch(&hashes);
             for (entry, &hash) in group.iter().zip(hashes.as_slice()) {
                 step(at);
                 at += 1;
@@ -138,7 +141,7 @@ impl RecordCache {
                     if !planted!(CacheKeepsOld) {
                         shard.insert(hash, entry.partition, &entry.encoded);
                     }
-                } else if new_bytes < self.bytes_max / NEW_KEYS_PART {
+                } else if new_bytes < self.bytes_max.load(Relaxed) / NEW_KEYS_PART {
                     new_bytes += entry.encoded.len();
                     shard.insert(hash, entry.partition, &entry.encoded);
                 }
@@ -167,7 +170,7 @@ impl RecordCache {
 
     /// Its memory, including that of replaced records which are not evicted yet.
     pub(crate) fn bytes(&self) -> u64 {
-        self.shards.iter().map(|it| it.lock().bytes() as u64).sum()
+        self.usage().bytes as u64
     }
 
     /// From here on no older ticket counts. Whoever was let in before has come in.
@@ -186,6 +189,24 @@ impl RecordCache {
             if let Some(shard) = self.shard(hash) {
                 visit(&shard, hash);
             }
+        }
+    }
+}
+
+impl Resizable for RecordCache {
+    fn usage(&self) -> CacheUse {
+        let usages = self.shards.iter().map(|shard| shard.lock().usage());
+        usages.fold(CacheUse::default(), |sum, usage| CacheUse {
+            bytes: sum.bytes + usage.bytes,
+            live_bytes: sum.live_bytes + usage.live_bytes,
+            hits: sum.hits + usage.hits,
+        })
+    }
+
+    fn set_capacity(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Relaxed);
+        for shard in &self.shards {
+            shard.lock().set_capacity(bytes_max / self.shards.len());
         }
     }
 }

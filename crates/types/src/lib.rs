@@ -25,6 +25,7 @@
 //! - `sweep`: how many seeds a test runs. It reads the environment, and only tests have it.
 
 pub mod backup;
+pub mod cache;
 pub mod census;
 pub mod changes;
 pub mod database;

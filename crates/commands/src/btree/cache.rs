@@ -6,9 +6,11 @@
 //!    the hash with their link, so an outdated page, or one from a discarded execution, is a miss.
 //! 2. Pages and indexes together stay within the capacity. No page is part of a larger buffer.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_types::cache::{CacheUse, Resizable};
 use parking_lot::{Mutex, MutexGuard};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
@@ -22,6 +24,9 @@ use crate::headroom::FreeMemory;
 
 /// The approximate overhead of a cached page.
 const ENTRY_BYTES: usize = 144 + size_of::<Page>();
+
+/// The cache shrinks in steps of this size, between which other threads can use it.
+const SHRINK_STEP_BYTES: u64 = 1024 * 1024;
 
 /// The content of a page.
 pub(crate) struct Page {
@@ -55,8 +60,20 @@ pub struct PageCache {
     pub(super) free: Option<FreeMemory>,
 }
 
-/// The hasher has no seed, so eviction is deterministic. Clients cannot choose page names.
-type Cached = Cache<PageName, Arc<Page>, ByMemory, FxBuildHasher>;
+struct Cached {
+    /// The hasher has no seed, so eviction is deterministic. Clients cannot choose page names.
+    pages: Cache<PageName, Arc<Page>, ByMemory, FxBuildHasher>,
+    hits: Cell<u64>,
+}
+
+impl Cached {
+    #[inline]
+    fn get(&self, name: &PageName) -> Option<&Arc<Page>> {
+        let page = self.pages.get(name)?;
+        self.hits.update(|hits| hits + 1);
+        Some(page)
+    }
+}
 
 #[derive(Clone)]
 struct ByMemory;
@@ -71,7 +88,10 @@ impl PageCache {
     /// A cache of this capacity.
     pub fn new(bytes_max: usize) -> PageCache {
         let (hasher, lifecycle) = Default::default();
-        let cache = Cache::with(bytes_max as u64, ByMemory, hasher, lifecycle);
+        let cache = Cached {
+            pages: Cache::with(bytes_max as u64, ByMemory, hasher, lifecycle),
+            hits: Cell::new(0),
+        };
         PageCache {
             pages: Arc::new(Mutex::new(cache)),
             free: None,
@@ -91,12 +111,12 @@ impl PageCache {
         };
         match page {
             Some(page) => self.insert(name, Page::of(Bytes::copy_from_slice(page))),
-            None => drop(self.pages.lock().remove(&name)),
+            None => drop(self.pages.lock().pages.remove(&name)),
         }
     }
 
     pub(super) fn insert(&self, name: PageName, page: Arc<Page>) {
-        self.pages.lock().insert(name, page);
+        self.pages.lock().pages.insert(name, page);
     }
 
     pub(super) fn get(&self, name: &PageName) -> Option<Arc<Page>> {
@@ -105,6 +125,30 @@ impl PageCache {
 
     pub(super) fn lock(&self) -> Locked<'_> {
         Locked(self.pages.lock())
+    }
+}
+
+impl Resizable for PageCache {
+    fn usage(&self) -> CacheUse {
+        let cached = self.pages.lock();
+        let bytes = cached.pages.weight() as usize;
+        CacheUse {
+            bytes,
+            live_bytes: bytes,
+            hits: cached.hits.get(),
+        }
+    }
+
+    fn set_capacity(&self, bytes_max: usize) {
+        loop {
+            let mut cached = self.pages.lock();
+            let least = cached.pages.weight().saturating_sub(SHRINK_STEP_BYTES);
+            cached.pages.set_capacity(least.max(bytes_max as u64));
+            MutexGuard::unlock_fair(cached);
+            if least <= bytes_max as u64 {
+                return;
+            }
+        }
     }
 }
 
@@ -120,6 +164,6 @@ impl Locked<'_> {
 
 impl std::fmt::Debug for PageCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} pages", self.pages.lock().len())
+        write!(f, "{} pages", self.pages.lock().pages.len())
     }
 }

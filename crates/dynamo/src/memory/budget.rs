@@ -36,9 +36,9 @@ pub struct Budget {
     pub engine_cache: usize,
     /// The Bloom filters and block indexes that the storage engine keeps in memory.
     pub engine_pinned: usize,
-    /// The record cache: `cache_bytes_max`.
+    /// The record cache, without [spare memory](super::CacheShares): `cache_bytes_max`.
     pub record_cache: usize,
-    /// The cache of pages of long collections.
+    /// The cache of pages of long collections, without spare memory.
     pub page_cache: usize,
     /// The decoded inner nodes of hot long collections.
     pub decoded_trees: usize,

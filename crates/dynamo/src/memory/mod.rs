@@ -4,6 +4,7 @@
 //! The [`Budget`] gives the fixed bounds. It cannot cover large commands, replies and the state of
 //! thousands of connections, so the node also compares the real memory use of its process with the
 //! limit. That number comes from an injected [`Gauge`]. To a core it is an input like the time.
+//! Two caches also use the [`spare`] memory.
 //!
 //! | Memory in use | Refused |
 //! |---|---|
@@ -12,18 +13,20 @@
 //!
 //! **Invariants**
 //!
-//! 1. Without a limit nothing is refused, and the gauge is read only for reports.
+//! 1. Without a limit nothing is refused, and the gauge is read only for reports and caches.
 //! 2. Work of up to 1 KiB is never refused, so a node can always be inspected.
 //! 3. A refusal comes before anything is written, or is equivalent to a lost message.
 //! 4. No memory is reserved, so no failure can leak a reservation.
 
 mod budget;
+mod spare;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 pub use budget::{Budget, LIMIT_BYTES_MIN, pinned_bytes_of};
+pub use spare::{CacheShares, MachineMemory};
 
 /// Work up to this size is never refused.
 pub(crate) const SMALL_BYTES: usize = 1024;
@@ -41,6 +44,11 @@ pub trait Gauge: Send + Sync {
 
     /// Returns freed memory to the operating system, including what the calling thread keeps.
     fn release(&self) {}
+
+    /// The memory of the machine, if it is known.
+    fn machine(&self) -> Option<MachineMemory> {
+        None
+    }
 }
 
 /// A gauge that a test sets.
@@ -121,6 +129,20 @@ impl Memory {
         }
         self.0.used.store(used, Relaxed);
         self.0.noted.store(0, Relaxed);
+    }
+
+    /// The bytes that the caches may take in addition, or else have to give back. Zero if the
+    /// machine's memory is not known.
+    pub fn spare_bytes(&self) -> i64 {
+        let spare = |gauge: &Arc<dyn Gauge>| {
+            Some((gauge.machine()?).spare_bytes(gauge.used_bytes(), self.0.budget.limit))
+        };
+        self.0.gauge.as_ref().and_then(spare).unwrap_or(0)
+    }
+
+    /// Returns freed memory to the operating system.
+    pub fn release(&self) {
+        self.0.gauge.iter().for_each(|gauge| gauge.release());
     }
 
     /// Notes that about this much is being allocated, which makes the next measurement due sooner.
@@ -204,12 +226,17 @@ impl Memory {
         self.0.refusals.fetch_add(1, Relaxed);
     }
 
+    /// The refusals since the start.
+    pub fn refusals(&self) -> u64 {
+        self.0.refusals.load(Relaxed)
+    }
+
     /// The current figures.
     pub fn report(&self) -> MemoryReport {
         MemoryReport {
             limit_bytes: self.0.budget.limit.unwrap_or(0),
             used_bytes: self.0.gauge.as_ref().map_or(0, |gauge| gauge.used_bytes()),
-            refusals: self.0.refusals.load(Relaxed),
+            refusals: self.refusals(),
         }
     }
 }

@@ -348,7 +348,8 @@ config_fields! {
          Health and metrics requests are not counted.",
         "Too low: the node sheds load unnecessarily.";
     cache_bytes_max: u64 = 48 * 1024 * 1024, "bytes",
-        "The memory for caching frequently read records.",
+        "The memory for caching frequently read records. Unless it is set, the cache grows \
+         beyond it while memory is spare.",
         "Too low: more reads and writes have to query the storage engine.";
     disk_reserve_bytes: u64 = 0, "bytes",
         "The free disk space below which commands that add data are refused, so that deletes keep \

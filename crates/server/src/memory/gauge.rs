@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::LocalKey;
 use std::time::{Duration, Instant};
 
-use mds_node::memory::Gauge;
+use mds_node::memory::{Gauge, MachineMemory};
+use procfs_core::{FromRead, Meminfo};
 
 use super::cgroup::stat_field;
 
@@ -21,7 +22,7 @@ const SOCKETS_EVERY: Duration = Duration::from_millis(100);
 
 /// The resident set, plus the socket buffers that cgroup v2 charges to the container. The page
 /// cache does not count, because the kernel reclaims it.
-pub(super) struct ProcessGauge {
+pub(crate) struct ProcessGauge {
     /// Kept open, so that it can be read when no descriptor is left.
     statm: Option<File>,
     page_bytes: u64,
@@ -45,7 +46,7 @@ fn is_due(done: &'static LocalKey<Cell<Option<Instant>>>, interval: Duration) ->
 }
 
 impl ProcessGauge {
-    pub(super) fn new(stat: Option<PathBuf>) -> ProcessGauge {
+    pub(crate) fn new(stat: Option<PathBuf>) -> ProcessGauge {
         // SAFETY: the call has no preconditions.
         let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
         ProcessGauge {
@@ -56,11 +57,12 @@ impl ProcessGauge {
         }
     }
 
-    fn resident_pages(&self) -> Option<u64> {
+    pub(crate) fn resident_bytes(&self) -> Option<u64> {
         let mut text = [0; 128];
         let length = self.statm.as_ref()?.read_at(&mut text, 0).ok()?;
         let text = std::str::from_utf8(&text[..length]).ok()?;
-        text.split(' ').nth(1)?.parse().ok()
+        let pages: u64 = text.split(' ').nth(1)?.parse().ok()?;
+        Some(pages * self.page_bytes)
     }
 }
 
@@ -75,7 +77,7 @@ impl Gauge for ProcessGauge {
             let bytes = stat_field(&stat, "sock").unwrap_or(0);
             self.socket_bytes.store(bytes, Relaxed);
         }
-        self.resident_pages().unwrap_or(0) * self.page_bytes + self.socket_bytes.load(Relaxed)
+        self.resident_bytes().unwrap_or(0) + self.socket_bytes.load(Relaxed)
     }
 
     /// mimalloc keeps freed memory for several seconds otherwise.
@@ -84,6 +86,14 @@ impl Gauge for ProcessGauge {
             // SAFETY: any thread may call it at any time.
             unsafe { mimalloc::sys::mi_collect(true) };
         }
+    }
+
+    fn machine(&self) -> Option<MachineMemory> {
+        let info = Meminfo::from_file("/proc/meminfo").ok()?;
+        Some(MachineMemory {
+            total_bytes: info.mem_total,
+            available_bytes: info.mem_available.unwrap_or(info.mem_free),
+        })
     }
 }
 

@@ -9,11 +9,10 @@ mod gauge;
 use std::path::Path;
 use std::sync::Arc;
 
-use mds_node::memory::{Budget, LIMIT_BYTES_MIN, Memory, pinned_bytes_of};
-use procfs_core::{FromRead, Meminfo};
+use mds_node::memory::{Budget, Gauge, LIMIT_BYTES_MIN, Memory, pinned_bytes_of};
 
 use self::cgroup::Cgroup;
-use self::gauge::ProcessGauge;
+pub(crate) use self::gauge::ProcessGauge;
 use crate::config::{Effective, FIELDS, NodeConfig, Origin};
 
 fn read(path: &Path) -> Option<String> {
@@ -23,11 +22,6 @@ fn read(path: &Path) -> Option<String> {
 /// The memory limit of this process' control group.
 pub(crate) fn container_limit() -> Option<u64> {
     Cgroup::find(&read)?.limit(&read)
-}
-
-/// The physical memory, on Linux.
-fn machine_bytes() -> Option<u64> {
-    Some(Meminfo::from_file("/proc/meminfo").ok()?.mem_total)
 }
 
 /// Why a node cannot run with a limit, if it cannot. `what` says where the limit comes from.
@@ -79,11 +73,13 @@ pub(crate) fn of(config: &NodeConfig) -> Memory {
     let group = Cgroup::find(&read).filter(|group| group.is_v2 && group.limit(&read).is_some());
     let stat = group.map(|group| group.directory.join("memory.stat"));
     let mut budget = budget_of(config);
-    if let (None, Some(bytes)) = (budget.limit, machine_bytes()) {
+    let gauge = ProcessGauge::new(stat);
+    if let (None, Some(machine)) = (budget.limit, gauge.machine()) {
         // Other programs may need the other half.
-        budget.engine_pinned = (budget.engine_pinned).max(pinned_bytes_of(bytes / 2) as usize);
+        let pinned_bytes = pinned_bytes_of(machine.total_bytes / 2);
+        budget.engine_pinned = budget.engine_pinned.max(pinned_bytes as usize);
     }
-    Memory::new(budget, Arc::new(ProcessGauge::new(stat)))
+    Memory::new(budget, Arc::new(gauge))
 }
 
 #[cfg(test)]

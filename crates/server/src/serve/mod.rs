@@ -54,7 +54,7 @@ pub(crate) use self::unused::is_unused;
 
 use self::rejoin::Rejoin;
 use crate::backup::NodeBackup;
-use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
+use crate::config::{Effective, NodeConfig, OnRemoved, OnStop, Origin};
 use crate::database::RunningNode;
 use crate::http::App;
 use crate::http::server::Listeners;
@@ -428,6 +428,7 @@ fn start(
         denied_commands: redis.denied_commands.clone(),
         saves,
         roams,
+        is_record_cache_fixed: effective.origin("cache_bytes_max") != Origin::Default,
         protection: protection(effective),
         clients_max: clients.resp as usize,
         tls,

@@ -34,6 +34,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             pinned_bytes: budget.engine_pinned as u64,
             ..EngineOptions::default()
         },
+        is_record_cache_fixed: false,
         store: StoreOptions {
             fsync: match config.fsync {
                 FsyncPolicy::Always => StoreFsync::Always,

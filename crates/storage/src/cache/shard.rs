@@ -2,7 +2,9 @@
 //!
 //! Records are copied one behind the other into chunks, so an insertion neither allocates nor
 //! frees, and a lookup reads one bucket and the record. Eviction is CLOCK: when the oldest chunk is
-//! dropped, those of its records that were read in the meantime are appended again.
+//! dropped, those of its records that were read in the meantime are appended again. While a
+//! quarter of the shard is replaced records, the oldest chunk is dropped early, and all its
+//! current records are appended again. So overwrites evict nothing from a shard that is half full.
 //!
 //! ```text
 //! item   length of the record 2 | partition 2 | hash of the key 8 | record
@@ -14,11 +16,13 @@
 //! 1. A bucket has at most one slot with a given tag. An insertion or a removal thus takes away
 //!    every older record of its key, and sometimes the record of another key.
 //! 2. Every slot in use points at an item that is in the log.
+//! 3. `live_bytes` counts the items that a slot points at, and `dead_bytes` the others.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::PartitionId;
+use mds_types::cache::CacheUse;
 use mds_types::prefetch::prefetch;
 
 /// The largest chunk. A record that a reader holds keeps its chunk in memory.
@@ -32,6 +36,9 @@ const BUCKET_SLOTS: usize = 8;
 
 /// The index has one slot for so many bytes of the shard.
 const BYTES_A_SLOT: usize = 64;
+
+/// The log is compacted while dead items take one part in so many of it.
+const DEAD_PARTS: usize = 4;
 
 const ITEM_HEADER_BYTES: usize = 2 + 2 + 8;
 
@@ -94,6 +101,19 @@ struct Piece {
     weight: usize,
 }
 
+/// Which of the current records in a dropped piece are appended again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keep {
+    All,
+    /// Those that were read since they were appended.
+    Read,
+}
+
+/// The number of slots for a shard of this size.
+fn slots_for(bytes_max: usize) -> usize {
+    (bytes_max / BYTES_A_SLOT / BUCKET_SLOTS).max(1) * BUCKET_SLOTS
+}
+
 pub(super) struct Shard {
     slots: Vec<u64>,
     pieces: VecDeque<Piece>,
@@ -105,13 +125,15 @@ pub(super) struct Shard {
     /// The memory of the log, and its bound.
     bytes: usize,
     bytes_max: usize,
+    live_bytes: usize,
+    dead_bytes: usize,
+    hits: u64,
 }
 
 impl Shard {
     /// A shard of up to `bytes_max` bytes with its index.
     pub(super) fn new(bytes_max: usize) -> Shard {
-        let buckets = (bytes_max / BYTES_A_SLOT / BUCKET_SLOTS).max(1);
-        let slots = vec![Slot::EMPTY.0; buckets * BUCKET_SLOTS];
+        let slots = vec![Slot::EMPTY.0; slots_for(bytes_max)];
         Shard {
             bytes_max: bytes_max.saturating_sub(size_of_val(&slots[..])),
             slots,
@@ -120,20 +142,52 @@ impl Shard {
             open: BytesMut::new(),
             open_chunk_bytes: 0,
             bytes: 0,
+            live_bytes: 0,
+            dead_bytes: 0,
+            hits: 0,
         }
     }
 
-    /// Its memory. The index takes none before the first insertion.
-    pub(super) fn bytes(&self) -> usize {
-        match self.bytes {
-            0 => 0,
-            bytes => bytes + size_of_val(&self.slots[..]),
+    /// The index takes no memory before the first insertion.
+    pub(super) fn usage(&self) -> CacheUse {
+        CacheUse {
+            bytes: match self.bytes {
+                0 => 0,
+                bytes => bytes + size_of_val(&self.slots[..]),
+            },
+            live_bytes: self.live_bytes,
+            hits: self.hits,
+        }
+    }
+
+    /// The index is rebuilt only if its size is off by a third, because that reads the whole log.
+    pub(super) fn set_capacity(&mut self, bytes_max: usize) {
+        let mut slots = slots_for(bytes_max);
+        if 2 * slots.abs_diff(self.slots.len()) < slots.min(self.slots.len()) {
+            slots = self.slots.len();
+        }
+        self.bytes_max = bytes_max.saturating_sub(slots * size_of::<u64>());
+        self.evict_excess();
+        if slots != self.slots.len() {
+            self.rebuild_index(slots);
+        }
+    }
+
+    fn rebuild_index(&mut self, slots: usize) {
+        let mut old = std::mem::replace(&mut self.slots, vec![Slot::EMPTY.0; slots]);
+        // In the order of the log, so that reads of the items need not wait for memory.
+        old.retain(|slot| *slot != Slot::EMPTY.0);
+        old.sort_unstable_by_key(|slot| *slot << 16);
+        for slot in old {
+            let place = self.make_room(self.item(Slot(slot)).hash);
+            self.slots[place] = slot;
         }
     }
 
     /// The record under this hash. It may be that of another key.
     pub(super) fn get(&mut self, hash: u64) -> Option<Bytes> {
         let place = self.find(hash)?;
+        self.hits += 1;
         self.slots[place] |= Slot::WAS_READ;
         let slot = Slot(self.slots[place]);
         if self.age_rank(slot) == self.pieces.len() {
@@ -157,18 +211,43 @@ impl Shard {
         if item.bytes() > self.bytes_max {
             return self.remove(hash);
         }
-        let place = self.find(hash);
         // A key that is read stays in demand when it is overwritten.
-        let was_read = place.map_or(0, |place| self.slots[place] & Slot::WAS_READ);
-        let place = place.unwrap_or_else(|| self.least_useful(hash));
+        let was_read = (self.find(hash)).map_or(0, |place| self.slots[place] & Slot::WAS_READ);
+        let place = self.make_room(hash);
         self.slots[place] = self.append(&item).0 | was_read;
-        while self.bytes > self.bytes_max && self.evict() {}
+        self.live_bytes += item.bytes();
+        if self.dead_bytes > self.bytes_max / DEAD_PARTS {
+            self.drop_oldest(Keep::All);
+        }
+        self.evict_excess();
     }
 
     pub(super) fn remove(&mut self, hash: u64) {
         if let Some(place) = self.find(hash) {
-            self.slots[place] = Slot::EMPTY.0;
+            self.clear(place);
         }
+    }
+
+    /// Empties the slot that a record with this hash is to take, and returns its place.
+    fn make_room(&mut self, hash: u64) -> usize {
+        let place = self.find(hash).unwrap_or_else(|| self.least_useful(hash));
+        self.clear(place);
+        place
+    }
+
+    fn clear(&mut self, place: usize) {
+        let slot = Slot(std::mem::replace(&mut self.slots[place], Slot::EMPTY.0));
+        if slot != Slot::EMPTY {
+            let bytes = self.item(slot).bytes();
+            self.live_bytes -= bytes;
+            self.dead_bytes += bytes;
+        }
+    }
+
+    fn item(&self, slot: Slot) -> Item<'_> {
+        let piece = self.pieces.get(self.age_rank(slot));
+        let items = piece.map_or(&self.open[..], |piece| &piece.items);
+        Item::at(&items[slot.offset()..])
     }
 
     /// Removes the records of the partitions that `is_gone` names.
@@ -252,8 +331,12 @@ impl Shard {
         });
     }
 
+    fn evict_excess(&mut self) {
+        while self.bytes > self.bytes_max && self.drop_oldest(Keep::Read) {}
+    }
+
     /// Drops the oldest piece. False if there is none.
-    fn evict(&mut self) -> bool {
+    fn drop_oldest(&mut self, keep: Keep) -> bool {
         let Some(piece) = self.pieces.pop_front() else {
             return false;
         };
@@ -274,15 +357,17 @@ impl Shard {
         };
         items().for_each(|(_, item)| self.prefetch_bucket(item.hash));
         for (offset, item) in items() {
-            let Some(place) = self.find(item.hash) else {
-                continue;
-            };
-            let slot = Slot(self.slots[place]);
-            if (slot.piece(), slot.offset()) == (number, offset) {
-                self.slots[place] = match slot.was_read() {
-                    true => self.append(&item).0,
-                    false => Slot::EMPTY.0,
-                };
+            let found = self.find(item.hash).map(|at| (at, Slot(self.slots[at])));
+            match found.filter(|(_, slot)| (slot.piece(), slot.offset()) == (number, offset)) {
+                None => self.dead_bytes -= item.bytes(),
+                Some((place, slot)) if keep == Keep::All => {
+                    self.slots[place] = self.append(&item).0 | slot.0 & Slot::WAS_READ;
+                }
+                Some((place, slot)) if slot.was_read() => self.slots[place] = self.append(&item).0,
+                Some((place, _)) => {
+                    self.slots[place] = Slot::EMPTY.0;
+                    self.live_bytes -= item.bytes();
+                }
             }
         }
         true
@@ -302,9 +387,10 @@ mod tests {
 
         #[test]
         fn it_shows_the_last_record_of_a_hash_or_none_and_stays_within_its_bound(
-            steps in prop::collection::vec((0..8u8, 0..40u64, 0..700usize), 1..600),
+            steps in prop::collection::vec((0..9u8, 0..40u64, 0..700usize), 1..600),
         ) {
-            let mut shard = Shard::new(4_096);
+            let mut bytes_max = 4_096;
+            let mut shard = Shard::new(bytes_max);
             // The numbers of the pieces wrap around.
             shard.first = u32::MAX - 5;
             let mut last = HashMap::new();
@@ -325,16 +411,61 @@ mod tests {
                         shard.insert(hash, partition, record.as_bytes());
                         last.insert(key, record);
                     }
+                    5 => {
+                        bytes_max = 2_048 + 20 * length;
+                        shard.set_capacity(bytes_max);
+                    }
                     _ => {
                         if let Some(found) = shard.get(hash) {
                             prop_assert_eq!(Some(&found[..]), last.get(&key).map(String::as_bytes));
                         }
                     }
                 }
-                if (2..5).contains(&action) {
-                    prop_assert!(shard.bytes() <= 4_096);
+                if (2..6).contains(&action) {
+                    prop_assert!(shard.usage().bytes <= bytes_max);
                 }
+                let slots = shard.slots.iter().filter(|slot| **slot != Slot::EMPTY.0);
+                let live_bytes: usize = slots.map(|slot| shard.item(Slot(*slot)).bytes()).sum();
+                let in_pieces: usize = shard.pieces.iter().map(|piece| piece.items.len()).sum();
+                prop_assert_eq!(shard.live_bytes, live_bytes);
+                prop_assert_eq!(shard.dead_bytes + live_bytes, in_pieces + shard.open.len());
             }
         }
+    }
+
+    fn hash_of(key: usize) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&key.to_le_bytes())
+    }
+
+    fn count_present(shard: &Shard, keys: std::ops::Range<usize>) -> usize {
+        keys.filter(|key| shard.contains(hash_of(*key))).count()
+    }
+
+    #[test]
+    fn it_keeps_its_records_while_it_grows_and_those_that_were_read_while_it_shrinks() {
+        let mut shard = Shard::new(256 * 1024);
+        for key in 0..20_000 {
+            shard.insert(hash_of(key), PartitionId(0), &[0; 150]);
+            if key % 100 == 0 {
+                shard.set_capacity((2 * shard.live_bytes).max(256 * 1024));
+            }
+        }
+        assert!(count_present(&shard, 0..20_000) > 19_800);
+        let read = (0..500).filter_map(|key| shard.get(hash_of(key))).count();
+        shard.set_capacity(256 * 1024);
+        assert!(shard.usage().bytes <= 256 * 1024);
+        assert!(count_present(&shard, 0..500) > read * 95 / 100);
+    }
+
+    #[test]
+    fn overwrites_evict_no_unread_record_from_a_shard_that_is_half_full() {
+        let mut shard = Shard::new(1 << 20);
+        let keys = (1 << 19) / (150 + ITEM_HEADER_BYTES);
+        (0..keys).for_each(|key| shard.insert(hash_of(key), PartitionId(0), &[0; 150]));
+        let present = count_present(&shard, 0..keys);
+        for step in 0..20 * keys {
+            shard.insert(hash_of(step % 100), PartitionId(0), &[1; 150]);
+        }
+        assert_eq!(count_present(&shard, 0..keys), present);
     }
 }

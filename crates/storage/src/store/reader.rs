@@ -33,6 +33,11 @@ impl StoreReader {
         StoreReader { shared }
     }
 
+    /// The record cache.
+    pub fn cache(&self) -> &dyn mds_types::cache::Resizable {
+        &self.shared.cache
+    }
+
     /// The newest record of a key, tombstones included. May read the disk.
     ///
     /// # Errors
