@@ -6,8 +6,9 @@
 //! **Invariants**
 //!
 //! 1. Each key of a page was read from all members of its partition.
-//! 2. A member without a position lists only its unsettled epochs. A member with a position has
-//!    listed the epochs that were settled since the earlier snapshot, or the changes are unknown.
+//! 2. A member without a position lists only its unsettled epochs. Those that were settled since
+//!    the earlier snapshot are listed by a member with a position that has settled them too, or by
+//!    most members. Otherwise the changes are unknown.
 
 use std::collections::BTreeMap;
 
@@ -257,17 +258,21 @@ impl Part {
         AbsenceRule { needs, now_ms: 0 }
     }
 
-    /// Whether an epoch was settled since the earlier snapshot, but on no member with a position.
+    /// Whether an epoch was settled since the earlier snapshot, and its keys may be in no list.
+    ///
+    /// A member settles an epoch after it has seen the same set on all replicas, and all pins are
+    /// of one later instant. So the members with positions list that set even if they have not
+    /// settled it yet. One alone is not relied on, because its disk may have lost writes since.
     fn has_unlisted_epoch(&self) -> bool {
         let Some(since) = &self.query.since else {
             return false;
         };
         let members = self.query.token.members.iter().zip(&self.pages);
-        let listed = members
+        let watermarks = members
             .filter(|(member, _)| since.positions.contains_key(&member.node))
-            .map(|(_, (_, page))| page.settled)
-            .fold(since.settled, Epoch::max);
-        self.frontier.settled > listed
+            .map(|(_, (_, page))| page.settled);
+        let are_most = 2 * watermarks.clone().count() > self.pages.len();
+        !are_most && self.frontier.settled > watermarks.fold(since.settled, Epoch::max)
     }
 
     /// `None` if the changes are not known.

@@ -544,32 +544,64 @@ fn changes_if_known(
     }
 }
 
+/// Stores the only record of epoch 1, and closes that.
+fn complete_epoch(trio: &mut Trio, node: u64) {
+    let mut record = absent("{t}settled".into());
+    record.version.hlc.0 = 9;
+    record.epoch = Epoch(1);
+    let store = trio.node(node).io.store();
+    store.merge(&[record]).unwrap();
+    store.close_epochs(Epoch(1)).unwrap();
+}
+
+fn settle_epoch(trio: &mut Trio, node: u64) {
+    complete_epoch(trio, node);
+    let settlement = Settlement {
+        partition: trio.node(node).core.partition_of(b"{t}"),
+        epoch: Epoch(1),
+        chain: 11,
+    };
+    trio.node(node).io.store().settle(&[settlement]).unwrap();
+}
+
 #[test]
 fn a_member_without_a_position_needs_another_to_list_the_settled_epochs() {
     let mut trio = knowing_all();
-    let partition = trio.node(1).core.partition_of(b"{t}");
     let mut since = changes(&mut trio, 1, b"{t}", None).1.frontier;
-    since.positions.remove(&NodeId(3));
-    let settle = |trio: &mut Trio, node| {
-        let mut record = absent("{t}settled".into());
-        record.version.hlc.0 = 9;
-        record.epoch = Epoch(1);
-        let store = trio.node(node).io.store();
-        store.merge(&[record]).unwrap();
-        store.close_epochs(Epoch(1)).unwrap();
-        let settlement = Settlement {
-            partition,
-            epoch: Epoch(1),
-            chain: 11,
-        };
-        store.settle(&[settlement]).unwrap();
-    };
-    settle(&mut trio, 3);
+    since.positions.retain(|node, _| *node == NodeId(1));
+    settle_epoch(&mut trio, 3);
     let (_, page) = changes_if_known(&mut trio, 1, b"{t}", Some(since.clone()));
     assert_eq!(page, None);
-    settle(&mut trio, 1);
+    settle_epoch(&mut trio, 1);
     let (_, page) = changes(&mut trio, 1, b"{t}", Some(since));
     assert_eq!(page.changes.len(), 1);
+}
+
+#[test]
+fn only_the_changes_are_read_if_a_returned_replica_is_the_first_to_settle_an_epoch() {
+    for is_flushed in [false, true] {
+        let mut trio = knowing_all();
+        let mut since = changes(&mut trio, 1, b"{t}", None).1.frontier;
+        since.positions.remove(&NodeId(3));
+        for node in [1, 2] {
+            complete_epoch(&mut trio, node);
+            if is_flushed {
+                let store = trio.node(node).io.store();
+                store.freeze().unwrap();
+                while store.flusher().work().unwrap() {}
+            }
+        }
+        settle_epoch(&mut trio, 3);
+        let (_, page) = changes(&mut trio, 1, b"{t}", Some(since));
+        let changed = page
+            .changes
+            .iter()
+            .map(|it| (&it.record.key[..], it.copies));
+        assert!(changed.eq([(&b"{t}settled"[..], 3)]), "{page:?}");
+        assert_eq!(page.frontier.settled, Epoch(1));
+        let (_, page) = changes(&mut trio, 1, b"{t}", Some(page.frontier));
+        assert_eq!(page.changes, []);
+    }
 }
 
 #[test]
