@@ -39,7 +39,7 @@ impl Field {
     /// Where the field with a name belongs.
     pub(crate) fn sort_key_of(name: &[u8]) -> Bytes {
         let mut sort_key = BytesMut::with_capacity(8 + name.len());
-        sort_key.put_u64(xxh3_64(name));
+        sort_key.put_u64(sort_key_of_name(name));
         sort_key.put_slice(name);
         sort_key.freeze()
     }
@@ -89,6 +89,11 @@ impl Entry for Field {
     fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
         cmp_numbered(xxh3_64(&self.name), &self.name, sort_key)
     }
+}
+
+/// The number by which a tree sorts the field or the member with this name.
+pub fn sort_key_of_name(name: &[u8]) -> u64 {
+    xxh3_64(name)
 }
 
 /// The cursor of the field with this name.

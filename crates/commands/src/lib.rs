@@ -83,6 +83,7 @@ pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;
+pub use fields::sort_key_of_name;
 pub use headroom::{FreeMemory, OUT_OF_MEMORY};
 pub use marker::{flush_marker_key, is_marker, marker_key};
 pub use number::{LongDouble, double_text, integer, parse_double};
@@ -103,6 +104,8 @@ pub use types::json::{has_ambiguous_json_path, json_text, normalised_json};
 pub use types::keys::{Awaited, Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::replicated::client_stream_commands;
+pub use types::zset::load::{ZLOAD_MEMBERS, ZLOAD_SCORES};
+pub use types::zset::sort_key_of_score;
 pub use working_set::{
     Audience, Found, NotListed, Published, Source, Stored, WorkingSet, check_flush,
 };

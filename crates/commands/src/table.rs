@@ -27,6 +27,7 @@ const TABLES: &[&[Spec]] = &[
     zset::COMMANDS,
     zset::range::COMMANDS,
     zset::combine::COMMANDS,
+    zset::load::COMMANDS,
     stream::entries::COMMANDS,
     stream::groups::COMMANDS,
     stream::info::COMMANDS,

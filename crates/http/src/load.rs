@@ -147,6 +147,7 @@ pub(super) async fn show(State(app): Shared) -> Handled {
         has_prefixes: true,
         has_flush: true,
         has_handover: true,
+        has_split_sorted_sets: view.level >= mds_types::FeatureLevel::SPLIT_SORTED_SETS,
         databases: view.databases,
     }))
 }

@@ -40,6 +40,8 @@ pub struct Builder {
     /// The commands that have to follow it.
     following: Vec<Command>,
     has_begun: bool,
+    /// The command that takes the elements, if it is not the usual one of the type.
+    name: Option<&'static str>,
     /// The members of a sorted set, while it may still fit into one record of the Cluster port.
     held: Option<Vec<Piece>>,
 }
@@ -52,6 +54,7 @@ impl Builder {
             bytes: 0,
             following: Vec::new(),
             has_begun: false,
+            name: None,
             held: None,
         }
     }
@@ -61,7 +64,7 @@ impl Builder {
     /// Pages hold each member of a sorted set twice, and on the Cluster port one Paxos round cannot
     /// write two large members in that way. So a sorted set of a few large members gets one
     /// command, which keeps it in one record.
-    pub fn for_load(key: Key, keyspace: Keyspace) -> Builder {
+    pub(crate) fn for_load(key: Key, keyspace: Keyspace) -> Builder {
         let may_need_one_record = keyspace.is_none() && key.kind == Kind::SortedSet;
         Builder {
             held: may_need_one_record.then(Vec::new),
@@ -93,6 +96,13 @@ impl Builder {
         if held.len() > FEW || bytes_of(held) > VALUE_BYTES_MAX {
             self.release_held(out);
         }
+    }
+
+    /// The following elements go into commands with this name.
+    pub(crate) fn continue_with(&mut self, name: &'static str, out: &mut Vec<Command>) {
+        self.release_held(out);
+        self.flush(out);
+        self.name = Some(name);
     }
 
     fn release_held(&mut self, out: &mut Vec<Command>) {
@@ -149,7 +159,7 @@ impl Builder {
         }
         let words = std::mem::take(&mut self.words);
         if !words.is_empty() {
-            out.push(self.command(name, words));
+            out.push(self.command(self.name.unwrap_or(name), words));
         }
         out.append(&mut self.following);
         self.bytes = 0;

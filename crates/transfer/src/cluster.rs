@@ -9,6 +9,7 @@ use mds_types::database::{LIBRARIES, database_of, key_in, prefix};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::partition_of;
 
+use crate::temp::TempSpace;
 use crate::wire::{Change, ITEMS_MAX, Outcome, State};
 use crate::{Error, Result};
 
@@ -84,6 +85,9 @@ pub trait Cluster: Sync {
 
     /// The Unix time in milliseconds.
     fn now_ms(&self) -> u64;
+
+    /// Where a load sorts long collections.
+    fn temp_space(&self) -> &dyn TempSpace;
 }
 
 /// The records of a serving cluster. Each is read at its own moment.

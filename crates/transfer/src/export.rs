@@ -103,16 +103,7 @@ impl<'a> Reader<'a> {
             if !record.is_visible_key(now_ms) {
                 return Ok(Read::Absent);
             }
-            let kind = match type_name(record.collection()) {
-                "string" => Kind::String,
-                "list" => Kind::List,
-                "set" => Kind::Set,
-                "zset" => Kind::SortedSet,
-                "stream" => Kind::Stream,
-                "ReJSON-RL" => Kind::Json,
-                _ if FieldTimes::of(&record.body).is_some() => Kind::ExpiringHash,
-                _ => Kind::Hash,
-            };
+            let kind = kind_of(&record);
             sink.begin(&Key {
                 database,
                 name: name.clone(),
@@ -139,6 +130,20 @@ impl<'a> Reader<'a> {
             true => bad_input(damaged(&record, "one of its pages has the wrong content")),
             false => Ok(Read::Changing),
         }
+    }
+}
+
+/// The type of the value in a key's record.
+pub fn kind_of(record: &Record) -> Kind {
+    match type_name(record.collection()) {
+        "string" => Kind::String,
+        "list" => Kind::List,
+        "set" => Kind::Set,
+        "zset" => Kind::SortedSet,
+        "stream" => Kind::Stream,
+        "ReJSON-RL" => Kind::Json,
+        _ if FieldTimes::of(&record.body).is_some() => Kind::ExpiringHash,
+        _ => Kind::Hash,
     }
 }
 

@@ -10,6 +10,7 @@
 //! | [`rdb`], [`json_lines`], [`aof`], [`file`](mod@file), `transactions.rs` | the file formats |
 //! | [`redis`] | a running Redis: as a source, as a master, as a target |
 //! | `import/` | keys and replayed commands become the commands of a load |
+//! | [`key_load`], `sorter.rs`, [`temp`] | long collections are loaded in the order of their trees |
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
 //! | [`reread`] | following a master by its stream, and reading changed documents again |
 //! | [`rescan`] | following a master by its keyspace notifications |
@@ -43,6 +44,7 @@ mod import;
 mod index;
 mod indexed;
 pub mod json_lines;
+pub mod key_load;
 mod loader;
 pub mod mark;
 mod obstacle;
@@ -54,6 +56,8 @@ pub mod reread;
 pub mod rescan;
 mod session;
 mod skipped;
+mod sorter;
+pub mod temp;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -79,4 +83,4 @@ pub use value::{Key, Kind, Piece, Sink};
 
 /// Changes whenever the same source would give other commands or positions. An import is resumed
 /// only by a program with the same number.
-pub const COMMANDS_FORMAT: u32 = 3;
+pub const COMMANDS_FORMAT: u32 = 4;

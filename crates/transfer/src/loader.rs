@@ -29,6 +29,7 @@ use mds_types::slot::{partition_of, slots_of};
 use crate::builder::Command;
 use crate::cluster::scan_prefix;
 use crate::error::{refuse, shown};
+use crate::key_load::Sorting;
 use crate::wire::{ITEMS_MAX, Outcome};
 use crate::{Error, Keyspace, Live, Result, index, indexes_of};
 
@@ -126,6 +127,7 @@ pub struct Loader<'a> {
     /// It shrinks when a batch is too large or fails, and grows back slowly.
     commands_max: usize,
     has_large_batches: bool,
+    pub(crate) splits_sorted_sets: bool,
 }
 
 impl<'a> Loader<'a> {
@@ -148,6 +150,7 @@ impl<'a> Loader<'a> {
             transaction: None,
             commands_max: BATCH_COMMANDS_MAX,
             has_large_batches: false,
+            splits_sorted_sets: false,
         }
     }
 
@@ -155,6 +158,15 @@ impl<'a> Loader<'a> {
     /// clients, which would wait behind those batches.
     pub fn allow_large_batches(&mut self) {
         self.has_large_batches = true;
+    }
+
+    /// How the next key is sorted. A source with transactions can be cut off within a large one,
+    /// and must then leave no sorted set with only one of its trees.
+    pub fn sorting(&self) -> Sorting<'a> {
+        Sorting {
+            space: self.records.cluster.temp_space(),
+            splits_sorted_sets: self.splits_sorted_sets && self.transaction.is_none(),
+        }
     }
 
     fn batch_bytes_max(&self, (keyspace, ..): LaneId) -> usize {

@@ -164,6 +164,10 @@ pub struct Note {
     /// Whether it may delete all keys that its keyspaces have had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replaces_all: bool,
+    /// Whether each tree of a long sorted set gets its own commands. The cluster may be upgraded
+    /// before the load is resumed, so this is decided once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    splits_sorted_sets: bool,
     /// The stage.
     pub stage: Stage,
     /// The masters that are followed. It is empty until all their keys have been loaded.
@@ -386,6 +390,7 @@ impl<'a> Session<'a> {
             scope: plan.scope.clone(),
             skipped: None,
             replaces_all: plan.replaces && prefix_of(plan.scope.as_ref()).is_empty(),
+            splits_sorted_sets: state.has_split_sorted_sets,
             stage: Stage::Closed,
             links: Vec::new(),
             loaders: 0,
@@ -446,7 +451,9 @@ impl<'a> Session<'a> {
 
     /// The loader for master `number` of `count`. A file counts as one master.
     pub fn loader(&self, number: u16, count: usize) -> Loader<'a> {
-        Loader::new(self.records(), self.keyspaces(), (number, count))
+        let mut loader = Loader::new(self.records(), self.keyspaces(), (number, count));
+        loader.splits_sorted_sets = self.note.splits_sorted_sets;
+        loader
     }
 
     /// Records that this many loaders are going to work, so that all their markers get deleted.

@@ -72,6 +72,9 @@ pub struct State {
     /// It allows the load of a [handover](crate::handover). False below feature level 14.
     #[serde(default)]
     pub has_handover: bool,
+    /// All members know the commands that load each tree of a sorted set apart.
+    #[serde(default)]
+    pub has_split_sorted_sets: bool,
 }
 
 /// The body of `PUT /v1/load`.

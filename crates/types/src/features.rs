@@ -25,6 +25,9 @@ impl FeatureLevel {
     /// The lowest level at which this version serves: that of release 0.6.0.
     pub const FLOOR: FeatureLevel = FeatureLevel(15);
 
+    /// A load fills each tree of a long sorted set with commands of its own.
+    pub const SPLIT_SORTED_SETS: FeatureLevel = FeatureLevel(16);
+
     /// The highest level that this version supports.
     pub const KNOWN: FeatureLevel = FeatureLevel(16);
 }

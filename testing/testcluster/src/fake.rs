@@ -13,8 +13,9 @@ use mds_testkit::allocations::elsewhere;
 use mds_types::database::{DatabaseCount, client_key, database_of};
 use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::random::SplitMix64;
-use mds_types::{Hlc, NodeId, PartitionId, Record, Version};
+use mds_types::{Body, Hlc, NodeId, PartitionId, Record, Version};
 
+use mds_transfer::temp::{MemorySpace, TempSpace};
 use mds_transfer::wire::{self, Change, Load, Outcome, State};
 use mds_transfer::{Cluster, Error, Keyspace, Live, Page, Result, stored_key};
 
@@ -41,6 +42,11 @@ pub struct Inner {
     pub prefixes: Vec<Vec<u8>>,
     pub libraries: Vec<Bytes>,
     pub rounds: u64,
+    /// The bytes of the values that all rounds have read, and of those that they have written.
+    pub read_bytes: usize,
+    pub written_bytes: usize,
+    /// Whether it is at the feature level of 0.6.0.
+    pub is_old: bool,
     /// Whether databases can have search indexes. Each round then copies all records.
     pub has_search: bool,
     /// The time since [`NOW_MS`], for commands.
@@ -223,7 +229,12 @@ impl Inner {
                 keys.extend(effects.missing);
                 continue;
             }
+            let values = found.iter().flatten().filter_map(|record| record.value());
+            self.read_bytes += values.map(Bytes::len).sum::<usize>();
             for (key, stored) in effects.writes {
+                if let Body::Value(value) | Body::Collection(_, value) = &stored.body {
+                    self.written_bytes += value.len();
+                }
                 self.db
                     .store(key.clone(), version, stored.body, stored.expires_at_ms);
             }
@@ -260,7 +271,14 @@ impl Inner {
 }
 
 impl Cluster for Fake {
+    fn temp_space(&self) -> &dyn TempSpace {
+        &MemorySpace {
+            memory_bytes: 50_000,
+        }
+    }
+
     fn state(&self) -> Result<State> {
+        let is_old = self.lock().is_old;
         Ok(State {
             load: self.lock().load.clone(),
             partition_count: PARTITIONS,
@@ -271,6 +289,7 @@ impl Cluster for Fake {
             has_prefixes: true,
             has_flush: true,
             has_handover: true,
+            has_split_sorted_sets: !is_old,
             databases: DatabaseCount::BASE,
         })
     }

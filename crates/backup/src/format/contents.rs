@@ -1,12 +1,14 @@
 //! The records and keys in a backup.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_commands::libraries_of_dump;
-use mds_transfer::export::{Read, Reader};
+use mds_commands::{is_in_pages, libraries_of_dump};
+use mds_transfer::export::{Read, Reader, kind_of};
+use mds_transfer::key_load::is_scattered;
+use mds_transfer::temp::TempSpace;
 use mds_transfer::{
     Error, Index, Keyspace, Page, Piece, Records, Result, Sink, bad_input, indexes_of,
     keyspace_name, refuse, shown, stored_key,
@@ -18,6 +20,7 @@ use mds_types::{Body, Collection, FeatureLevel, Record};
 
 use super::data_file::Summary;
 use super::layers::Layers;
+use super::page_copy::PageCopy;
 use super::{Manifest, Repository};
 
 /// Pages that are kept while a long collection is read. Only its inner pages are used again.
@@ -46,6 +49,7 @@ pub struct Contents<'a> {
     found_in: RefCell<(Option<u16>, Layers<'a>)>,
     /// If damage is skipped, what it has cost.
     losses: Option<RefCell<BTreeSet<String>>>,
+    temp_space: Option<&'a dyn TempSpace>,
 }
 
 /// A sink for values that are only checked.
@@ -79,7 +83,13 @@ impl<'a> Contents<'a> {
             manifest,
             found_in: RefCell::new((None, Layers::of_deltas(repository, &manifest.deltas))),
             losses: None,
+            temp_space: None,
         })
+    }
+
+    /// Makes the read of a long hash, set or sorted set fetch each of its blocks only once.
+    pub fn use_temp_space(&mut self, space: &'a dyn TempSpace) {
+        self.temp_space = Some(space);
     }
 
     /// Makes reads of many keys leave out those that are damaged, each key whole.
@@ -128,13 +138,19 @@ impl<'a> Contents<'a> {
         own.map_or(0..self.manifest.partition_count(), |own| own..own + 1)
     }
 
-    fn find(&self, key: &[u8]) -> Result<Option<Record>> {
-        let (partition, mut found_in) = (self.partition_of(key), self.found_in.borrow_mut());
-        let (entered, layers) = &mut *found_in;
-        if entered.replace(partition) != Some(partition) {
-            self.enter(layers, partition);
-        }
-        let mut record = layers.find(key)?;
+    /// The layers for lookups, in the partition of a key.
+    pub(super) fn layers_of(&self, key: &[u8]) -> RefMut<'_, Layers<'a>> {
+        let partition = self.partition_of(key);
+        RefMut::map(self.found_in.borrow_mut(), |(entered, layers)| {
+            if entered.replace(partition) != Some(partition) {
+                self.enter(layers, partition);
+            }
+            layers
+        })
+    }
+
+    pub(super) fn find(&self, key: &[u8]) -> Result<Option<Record>> {
+        let mut record = self.layers_of(key).find(key)?;
         // A page must not keep the whole block that it was read from alive.
         if let Some(Body::Collection(Collection::Page, page)) =
             record.as_mut().map(|it| &mut it.body)
@@ -253,6 +269,11 @@ impl<'a> Contents<'a> {
     ) -> Result<bool> {
         let at_ms = self.instant_of(&record.key);
         let database = database_of(&record.key).unwrap_or(0).into();
+        let has_scattered_pages = is_in_pages(&record.body) && is_scattered(kind_of(&record));
+        let space = self.temp_space.filter(|_| has_scattered_pages);
+        let copy = space.map(|space| PageCopy::new(self, space));
+        let of_copy = (copy.as_ref()).map(|copy| Reader::with_cache(copy, PAGE_CACHE_BYTES));
+        let reader = of_copy.as_ref().unwrap_or(reader);
         let read = reader.read(record, (database, name), at_ms, sink)?;
         Ok(read == Read::Whole)
     }

@@ -16,7 +16,7 @@
 //! | `wish.rs`, `choose.rs`, `time.rs`, `history.rs` | finding an instant |
 //! | `before_flush.rs`, `flush_lookup.rs` | the instant before a flush |
 //! | `retention.rs`, `prune.rs` | deleting backups |
-//! | `contents.rs`, `verify.rs` | reading a backup |
+//! | `contents.rs`, `page_copy.rs`, `verify.rs` | reading a backup |
 //! | `plan.rs`, `restore.rs`, `skipped.rs` | restoring one |
 //!
 //! **Invariants**
@@ -50,6 +50,7 @@ mod lineage;
 mod lock;
 mod manifest;
 mod outbox;
+mod page_copy;
 mod plan;
 mod prune;
 mod repeats;
@@ -186,8 +187,8 @@ pub trait Host {
 /// The sizes at which a writer ends its blocks and files. Readers do not depend on them.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// The keys and values of a pair of blocks. A restore expands one block for each page that it
-    /// looks up, and compression gains little from longer ones.
+    /// The keys and values of a pair of blocks. A lookup expands a whole block, and compression
+    /// gains little from longer ones.
     pub block_bytes: usize,
     /// A file, which is assembled in memory and stored by one request. Those of a large layer
     /// are up to four times as long.

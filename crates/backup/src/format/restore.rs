@@ -19,9 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::is_in_pages;
-use mds_transfer::builder::{BYTES_MAX, Builder, Command, word};
+use mds_transfer::builder::{BYTES_MAX, Command, word};
 use mds_transfer::cut::{Source, Text};
 use mds_transfer::export::Reader;
+use mds_transfer::key_load::KeyLoad;
 use mds_transfer::wire::State;
 use mds_transfer::{
     COMMANDS_FORMAT, Cluster, Index, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules,
@@ -380,7 +381,7 @@ impl Prepared<'_, '_> {
             loader: session.loader(0, 1),
             keyspace: None,
             keeps_existing: self.options.existing == Existing::Kept,
-            builder: None,
+            open: None,
             unflushed: 0,
         };
         if self.options.prefix.is_empty() {
@@ -545,7 +546,7 @@ struct Feed<'a> {
     loader: Loader<'a>,
     keyspace: Keyspace,
     keeps_existing: bool,
-    builder: Option<Builder>,
+    open: Option<KeyLoad<'a>>,
     unflushed: usize,
 }
 
@@ -596,23 +597,22 @@ fn single_command(name: &Bytes, record: &Record) -> Option<Command> {
 
 impl Sink for Feed<'_> {
     fn begin(&mut self, key: &Key) -> Result<()> {
-        self.builder = Some(Builder::for_load(key.clone(), self.keyspace));
+        let sorting = Some(self.loader.sorting());
+        self.open = Some(KeyLoad::new(key.clone(), self.keyspace, sorting));
         Ok(())
     }
 
     fn piece(&mut self, piece: Piece) -> Result<()> {
-        let mut ready = Vec::new();
-        if let Some(builder) = &mut self.builder {
-            builder.piece(piece, &mut ready);
-        }
-        ready.into_iter().try_for_each(|it| self.push(it))
+        let Some(mut open) = self.open.take() else {
+            return Ok(());
+        };
+        open.piece(piece, &mut |command| self.push(command))?;
+        self.open = Some(open);
+        Ok(())
     }
 
     fn end(&mut self) -> Result<()> {
-        let mut ready = Vec::new();
-        if let Some(builder) = self.builder.take() {
-            builder.end(&mut ready);
-        }
-        ready.into_iter().try_for_each(|it| self.push(it))
+        let open = self.open.take();
+        open.map_or(Ok(()), |open| open.end(&mut |command| self.push(command)))
     }
 }

@@ -1,8 +1,7 @@
 //! Keeps copies of a bucket's files in one temporary file.
 //!
-//! A restore reads each file several times: to check it, to count its keys and to load them. The
-//! pages of a long collection are read in the order of its tree, not of their keys. A request for
-//! each would take hours for a large one.
+//! A restore reads each file several times: to check it, to count its keys and to load them. It
+//! reads the values block by block, and a request for each would take hours for a large backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -7,6 +7,7 @@ mod following;
 mod large;
 mod lives;
 mod locking;
+mod long_collections;
 mod old_formats;
 mod open_keys;
 mod restoring;
@@ -22,6 +23,7 @@ use mds_testcluster::{
 };
 use mds_testkit::allocations::elsewhere;
 use mds_transfer::cut::{Cut, CutPartition, Cuts, Query, Source, Text, Wanted};
+use mds_transfer::temp::MemorySpace;
 use mds_transfer::{Error, Keyspace, Page, Result};
 use mds_types::changes::ChangePage;
 use mds_types::slot::partition_of;
@@ -38,6 +40,10 @@ const SIZES: Sizes = Sizes {
     file_bytes: 1_500,
     cut_bytes: u64::MAX,
     increments_max: 24,
+};
+
+const TEMP_SPACE: &MemorySpace = &MemorySpace {
+    memory_bytes: 1_000,
 };
 
 /// A location, with a clock and the notes for its user.
@@ -153,7 +159,8 @@ impl Memory {
     fn read(&self, id: &str, key: Option<SecretKey>) -> Result<Content> {
         let repository = self.repository(key);
         let manifest = repository.open(id)?;
-        let contents = Contents::open(&repository, &manifest)?;
+        let mut contents = Contents::open(&repository, &manifest)?;
+        contents.use_temp_space(TEMP_SPACE);
         match verify(&contents, self)?.faults.pop() {
             Some(fault) => Err(Error::Input(fault)),
             None => content_of(&contents),
@@ -176,7 +183,8 @@ impl Memory {
             manifest: &repository.open(&choice.name)?,
         };
         opened.check(options).map_err(refused)?;
-        let contents = Contents::open(&repository, opened.manifest)?;
+        let mut contents = Contents::open(&repository, opened.manifest)?;
+        contents.use_temp_space(TEMP_SPACE);
         let prepared = options.prepare(&contents, self)?;
         opened
             .check_key_count(prepared.key_count())

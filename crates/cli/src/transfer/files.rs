@@ -304,11 +304,18 @@ fn run(
 
 /// Imports all of an RDB file or an AOF into the empty databases of the node in this process, or
 /// resumes that. It may leave out the kinds in `skip`. Returns what it has loaded, in words.
+/// Its temporary files are in `data_dir`.
 ///
 /// # Errors
 /// The file is damaged, or has something that cannot be held, or the node has failed.
-pub fn import_locally(routes: LocalRoutes, path: &Path, skip: Vec<Skip>) -> Result<String> {
-    let node = Node::local(routes);
+pub fn import_locally(
+    routes: LocalRoutes,
+    path: &Path,
+    skip: Vec<Skip>,
+    data_dir: PathBuf,
+) -> Result<String> {
+    let mut node = Node::local(routes);
+    node.temp_directory.path = Some(data_dir);
     let source = path.display().to_string();
     let files = Files {
         shards: inputs::at_path(&source, path)?,

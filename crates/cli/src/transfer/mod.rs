@@ -13,6 +13,7 @@
 //! | `export.rs`, `snapshot.rs` | `export`, and the cut that it reads |
 //! | `handover.rs` | `handover` |
 //! | `node.rs`, `redis.rs`, `rate.rs` | connections to the cluster, and to Redis |
+//! | `temp.rs` | temporary files |
 //! | `progress.rs`, `summary.rs` | what is printed meanwhile, and in the end |
 
 mod args;
@@ -35,6 +36,7 @@ mod snapshot;
 mod spool;
 mod steps;
 mod summary;
+mod temp;
 
 use std::process::ExitCode;
 

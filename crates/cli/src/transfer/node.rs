@@ -10,6 +10,7 @@ use mds_backup::{Api, Request, Response};
 use mds_exec::LoadBatch;
 use mds_transfer::cut::Source;
 use mds_transfer::redis::Replication;
+use mds_transfer::temp::TempSpace;
 use mds_transfer::wire::{self, Change, Outcome, State};
 use mds_transfer::{Cluster, Error, Keyspace, Live, Page, Result};
 use mds_types::Record;
@@ -18,6 +19,7 @@ use ureq::http::{Method, StatusCode};
 
 use super::backup::terminal::{catch_interrupts, check_interrupt};
 use super::rate::Rate;
+use super::temp::TempDirectory;
 use crate::NodeArgs;
 use crate::client::{Call, Client, Reply};
 use crate::output::{self, Failure};
@@ -39,6 +41,7 @@ pub(super) struct Node {
     /// The limit for the batches of a load.
     pub(super) rate: Rate,
     is_interruptible: AtomicBool,
+    pub(super) temp_directory: TempDirectory,
 }
 
 pub(super) fn strange(what: &str) -> Error {
@@ -73,6 +76,7 @@ impl Node {
             has_answered: AtomicBool::new(false),
             rate: Rate::default(),
             is_interruptible: AtomicBool::new(false),
+            temp_directory: TempDirectory::default(),
         }
     }
 
@@ -222,6 +226,10 @@ fn library_not_loaded(why: &str) -> Error {
 }
 
 impl Cluster for Node {
+    fn temp_space(&self) -> &dyn TempSpace {
+        &self.temp_directory
+    }
+
     fn state(&self) -> Result<State> {
         let reply = self.call(&Call::get("/v1/load"), Error::Refused)?;
         let state: State = reply.json().map_err(|_| strange("the state of its load"))?;

@@ -314,11 +314,12 @@ impl FirstLoad {
             let routes_of_thread = routes.clone();
             let path = path.clone();
             let skip = skip.clone();
-            let error =
-                match on_thread(move || import_locally(routes_of_thread, &path, skip)).await? {
-                    Ok(content) => break content,
-                    Err(error) => error,
-                };
+            let data_dir = self.data_dir.clone();
+            let import = move || import_locally(routes_of_thread, &path, skip, data_dir);
+            let error = match on_thread(import).await? {
+                Ok(content) => break content,
+                Err(error) => error,
+            };
             // The next start resumes it.
             if matches!(error, Error::Unavailable(_)) {
                 return Err(format!("cannot load {file}: {error}"));

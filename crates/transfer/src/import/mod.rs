@@ -23,8 +23,9 @@ use mds_types::limits::VALUE_BYTES_MAX;
 pub use self::rules::{Mapping, Prefixes, Rules};
 pub(crate) use self::stale::SourceKey;
 use self::stale::StaleKeys;
-use crate::builder::{Builder, Command};
+use crate::builder::Command;
 use crate::error::{bad_input, refuse, shown};
+use crate::key_load::KeyLoad;
 use crate::value::{Id, check_state};
 use crate::{Index, Key, Keyspace, Kind, Loader, Obstacle, Piece, Result, Sink, Skip};
 
@@ -107,9 +108,9 @@ fn lacking_database(obstacle: &Obstacle) -> Option<u8> {
 }
 
 /// A key that is being read.
-struct Open {
+struct Open<'a> {
     keyspace: Keyspace,
-    builder: Builder,
+    load: KeyLoad<'a>,
     string_bytes: usize,
     last_entry: Id,
 }
@@ -122,8 +123,7 @@ pub struct Importer<'a> {
     /// What it has received so far.
     pub survey: Survey,
     /// `None` also while a key is left out.
-    open: Option<Open>,
-    ready: Vec<Command>,
+    open: Option<Open<'a>>,
     /// The database that the source's commands have selected.
     database: u64,
     /// The number of the source's last command.
@@ -143,7 +143,6 @@ impl<'a> Importer<'a> {
             loader,
             survey: Survey::default(),
             open: None,
-            ready: Vec::new(),
             database: 0,
             number: 0,
             is_merging: false,
@@ -182,21 +181,22 @@ impl<'a> Importer<'a> {
         let loader = self.loader.as_mut();
         loader.map_or(Ok(()), |loader| loader.push(keyspace, key, command))
     }
-
-    fn push_ready(&mut self, keyspace: Keyspace) -> Result<()> {
-        let mut ready = std::mem::take(&mut self.ready);
-        for command in ready.drain(..) {
-            self.push(keyspace, &command[1].clone(), command)?;
-        }
-        self.ready = ready;
-        Ok(())
-    }
 }
 
-impl Open {
+/// Pushes a command whose second word is its key. A check has no loader.
+fn push_on_key(
+    loader: &mut Option<Loader<'_>>,
+    keyspace: Keyspace,
+    command: Command,
+) -> Result<()> {
+    let push = |loader: &mut Loader<'_>| loader.push(keyspace, &command[1].clone(), command);
+    loader.as_mut().map_or(Ok(()), push)
+}
+
+impl Open<'_> {
     /// Says which limit the next piece exceeds.
     fn excess(&mut self, piece: &Piece, rules: &Rules) -> Option<String> {
-        let (what, bytes, (limit, cause)) = match (self.builder.key().kind, piece) {
+        let (what, bytes, (limit, cause)) = match (self.load.key().kind, piece) {
             (Kind::Json, Piece::Bytes(text)) => return rules.fault_of_json(text),
             (Kind::String, _) => {
                 self.string_bytes += piece.bytes();
@@ -236,9 +236,10 @@ impl Open {
 
 impl Sink for Importer<'_> {
     fn begin(&mut self, key: &Key) -> Result<()> {
+        let sorting = self.loader.as_ref().map(Loader::sorting);
         self.open = self.place(key.database, &key.name)?.map(|keyspace| Open {
             keyspace,
-            builder: Builder::for_load(key.clone(), keyspace),
+            load: KeyLoad::new(key.clone(), keyspace, sorting),
             string_bytes: 0,
             last_entry: Id::default(),
         });
@@ -251,11 +252,12 @@ impl Sink for Importer<'_> {
         };
         open.check(&piece)?;
         let Some(why) = open.excess(&piece, &self.rules) else {
-            open.builder.piece(piece, &mut self.ready);
-            let keyspace = open.keyspace;
-            return self.push_ready(keyspace);
+            let (keyspace, loader) = (open.keyspace, &mut self.loader);
+            return open
+                .load
+                .piece(piece, &mut |it| push_on_key(loader, keyspace, it));
         };
-        let key = open.builder.key();
+        let key = open.load.key();
         let obstacle = Obstacle {
             kind: Skip::Limits,
             key: Some((key.database, key.name.clone())),
@@ -272,20 +274,21 @@ impl Sink for Importer<'_> {
         *self
             .survey
             .keys
-            .entry(open.builder.key().database)
+            .entry(open.load.key().database)
             .or_default() += 1;
-        let expiry = open.builder.key().expires_at_ms;
+        let expiry = open.load.key().expires_at_ms;
         self.survey.expired += u64::from(expiry.is_some_and(|ms| ms < self.rules.now_ms));
-        open.builder.end(&mut self.ready);
-        self.push_ready(open.keyspace)
+        self.survey.keyspaces.insert(open.keyspace);
+        let (keyspace, loader) = (open.keyspace, &mut self.loader);
+        open.load.end(&mut |it| push_on_key(loader, keyspace, it))
     }
 
     fn discard(&mut self) -> Result<()> {
         let Some(open) = self.open.take() else {
             return Ok(());
         };
-        self.ready.push(open.builder.command("DEL", []));
-        self.push_ready(open.keyspace)
+        let name = &open.load.key().name;
+        self.push(open.keyspace, name, vec!["DEL".into(), name.clone()])
     }
 
     fn library(&mut self, text: Bytes) -> Result<()> {

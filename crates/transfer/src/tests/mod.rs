@@ -10,6 +10,7 @@ mod handover;
 mod kit;
 mod large;
 mod loads;
+mod long_collections;
 mod replicas;
 mod rereads;
 

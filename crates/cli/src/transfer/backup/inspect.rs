@@ -19,6 +19,7 @@ use crate::diagnostics::database_name;
 use crate::output::{self, Failure};
 use crate::transfer::node::now_ms;
 use crate::transfer::summary::counted;
+use crate::transfer::temp::TMPDIR;
 
 fn row(backup: &Description, is_in_future: bool) -> Vec<String> {
     let state = if is_in_future {
@@ -173,10 +174,9 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
                     gaps(&manifest.described_gaps())
                 ));
             }
-            format::verify(
-                &Contents::open(&repository, &manifest)?,
-                &Terminal::default(),
-            )?
+            let mut contents = Contents::open(&repository, &manifest)?;
+            contents.use_temp_space(TMPDIR);
+            format::verify(&contents, &Terminal::default())?
         }
     };
     let text = match found.faults.is_empty() {
@@ -261,6 +261,7 @@ pub(super) fn cat(args: &CatArgs) -> Result<(), Failure> {
     let manifest = repository.open(&args.instant.choose(&repository, vec![keyspace])?.name)?;
     args.instant.announce(&manifest);
     let mut contents = Contents::open(&repository, &manifest)?;
+    contents.use_temp_space(TMPDIR);
     if args.skip_damaged {
         contents.skip_damage();
     }

@@ -30,6 +30,7 @@ use crate::transfer::node::Node;
 use crate::transfer::progress::Progress;
 use crate::transfer::steps::abort_session;
 use crate::transfer::summary::{counted, keyspaces};
+use crate::transfer::temp::TMPDIR;
 
 /// The skipped keys that are named without `--json`.
 const SHOWN_KEYS_MAX: usize = 20;
@@ -560,6 +561,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         )));
     }
     let mut contents = Contents::open(&repository, &manifest)?;
+    contents.use_temp_space(TMPDIR);
     if args.skip_damaged {
         contents.skip_damage();
     }

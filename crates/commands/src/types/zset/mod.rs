@@ -9,6 +9,7 @@
 
 pub(crate) mod combine;
 mod difference;
+pub(crate) mod load;
 pub(crate) mod range;
 
 use std::cmp::Ordering;
@@ -60,7 +61,7 @@ impl Default for Index {
 }
 
 /// Maps a score to a number with the same order.
-pub(crate) fn sort_key_of_score(score: f64) -> u64 {
+pub fn sort_key_of_score(score: f64) -> u64 {
     // Negative zero equals zero.
     let bits = if score == 0.0 { 0 } else { score.to_bits() };
     match bits >> 63 {

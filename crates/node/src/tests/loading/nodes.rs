@@ -4,6 +4,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use mds_cluster::state::Load;
 use mds_exec::{LoadBatch, Loaded, Program};
+use mds_transfer::temp::{MemorySpace, TempSpace};
 use mds_transfer::wire::{Change, State};
 use mds_transfer::{Cluster, Error, Keyspace, Page, Result, wire};
 use mds_types::Record;
@@ -163,6 +164,12 @@ impl World {
 pub(super) type Answer = std::result::Result<Outcome, RequestError>;
 
 impl Cluster for Nodes {
+    fn temp_space(&self) -> &dyn TempSpace {
+        &MemorySpace {
+            memory_bytes: 50_000,
+        }
+    }
+
     fn state(&self) -> Result<State> {
         Ok(State {
             load: self.world().load.clone(),
@@ -174,6 +181,7 @@ impl Cluster for Nodes {
             has_prefixes: false,
             has_flush: true,
             has_handover: true,
+            has_split_sorted_sets: true,
             databases: DatabaseCount::BASE,
         })
     }

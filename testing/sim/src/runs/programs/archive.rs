@@ -15,6 +15,7 @@ use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
 use mds_node::snapshot::{SnapshotOp, SnapshotOutcome};
 use mds_transfer::cut::{Cut, Cuts, Query, Source, Wanted};
+use mds_transfer::temp::MemorySpace;
 use mds_transfer::{Error, Page, Records, Result};
 use mds_types::Record;
 use mds_types::changes::ChangePage;
@@ -222,7 +223,10 @@ impl Archive<'_> {
         let wrong = |what: String| Err(Error::Input(format!("backup {id}: {what}")));
         let repository = self.repository();
         let manifest = repository.open(id)?;
-        let contents = Contents::open(&repository, &manifest)?;
+        let mut contents = Contents::open(&repository, &manifest)?;
+        contents.use_temp_space(&MemorySpace {
+            memory_bytes: 1_000,
+        });
         if let Some(fault) = verify(&contents, self)?.faults.pop() {
             return wrong(fault);
         }

@@ -18,6 +18,7 @@ use mds_commands::Reply;
 use mds_commands::search::{BUILDING, CATALOG_KEY};
 use mds_exec::{LoadBatch, Loaded, Program};
 use mds_node::api::{Op, Outcome};
+use mds_transfer::temp::{MemorySpace, TempSpace};
 use mds_transfer::wire::{Change, State};
 use mds_transfer::{
     Cluster, Error, Importer, Keyspace, Mapping, Page, Plan, Result, Rules, Session, Stage, wire,
@@ -323,6 +324,12 @@ fn load_of(load: &wire::Load) -> Load {
 }
 
 impl Cluster for Import<'_> {
+    fn temp_space(&self) -> &dyn TempSpace {
+        &MemorySpace {
+            memory_bytes: 50_000,
+        }
+    }
+
     fn state(&self) -> Result<State> {
         let load = self
             .link
@@ -343,6 +350,7 @@ impl Cluster for Import<'_> {
             has_prefixes: true,
             has_flush: true,
             has_handover: true,
+            has_split_sorted_sets: true,
             databases: DatabaseCount::BASE,
         })
     }
