@@ -1,9 +1,9 @@
 //! The commands that load one key. A long collection gets its elements in the order of its trees.
 //!
-//! In any other order, a node reads and rewrites a page for nearly each element. The first elements
-//! keep the order of the source, because a short hash or set returns them in that order. A later
-//! one is passed on at once if it follows those before, as all do in a backup. The others are
-//! [sorted](crate::sorter), and follow in the end.
+//! In any other order, a node reads and rewrites a page for nearly each element. An element is
+//! passed on at once if it follows those before, as all do in a backup. The others are
+//! [sorted](crate::sorter), and follow in the end. A short collection keeps the order of the
+//! source, because a short hash or set returns its elements in that order.
 //!
 //! A sorted set has two trees in different orders. It is sent twice, once for each of them, unless
 //! the cluster is too old for that or the load may end within the key.
@@ -14,17 +14,17 @@
 //! 2. Pieces with the same name take effect in the order of the source.
 
 use bytes::{Buf, BufMut};
-use mds_commands::{ZLOAD_MEMBERS, ZLOAD_SCORES, sort_key_of_name, sort_key_of_score};
+use mds_commands::{FEW, ZLOAD_MEMBERS, ZLOAD_SCORES, sort_key_of_name, sort_key_of_score};
 
 use crate::builder::{Builder, Command};
 use crate::sorter::{Item, Sorter, sort_key};
 use crate::temp::TempSpace;
 use crate::{Key, Keyspace, Kind, Piece, Result};
 
-/// Elements keep the order of the source until they are so many, and have so many bytes. A hash
-/// or set that keeps its order stays below one of the two.
-const UNSORTED_COUNT: usize = 1_024;
-const UNSORTED_BYTES: usize = 32 * 1024;
+/// A collection is sorted if its elements have more bytes than this, each with an overhead. No hash
+/// or set that keeps its order does, unless it has only a [`FEW`] elements.
+const UNSORTED_BYTES_MAX: usize = 256 * 1024;
+const ELEMENT_OVERHEAD_BYTES: usize = 16;
 
 /// What takes the commands.
 pub type Push<'a> = &'a mut dyn FnMut(Command) -> Result<()>;
@@ -40,12 +40,15 @@ pub struct Sorting<'a> {
 /// Turns the pieces of one key into the commands of a load.
 pub struct KeyLoad<'a> {
     commands: Commands,
-    /// `None` if the key is not sorted.
+    /// `Some` while it is open whether the key is sorted.
     sorting: Option<Sorting<'a>>,
-    unsorted_count: usize,
-    unsorted_bytes: usize,
-    /// `None` until the unsorted elements have ended.
-    rest: Option<Box<Rest<'a>>>,
+    /// The elements that wait for that decision.
+    held: Vec<Piece>,
+    /// The elements so far, and their bytes.
+    count: usize,
+    bytes: usize,
+    /// `Some` once it is sorted.
+    order: Option<Box<Order<'a>>>,
 }
 
 struct Commands {
@@ -65,8 +68,8 @@ impl Commands {
     }
 }
 
-/// The elements behind the unsorted ones.
-struct Rest<'a> {
+/// Puts elements into order.
+struct Order<'a> {
     /// The sort key of the last one that was passed on.
     last: (u64, Vec<u8>),
     /// Those that came too late for that.
@@ -77,7 +80,7 @@ struct Rest<'a> {
     value: Vec<u8>,
 }
 
-impl Rest<'_> {
+impl Order<'_> {
     /// Returns whether the piece has to be passed on now.
     fn take(&mut self, piece: &Piece) -> Result<bool> {
         let value = &mut self.value;
@@ -97,7 +100,7 @@ impl Rest<'_> {
                         members.add(sort_key_of_name(name), name, value)?;
                         (sort_key_of_score(*score), name)
                     }
-                    // In the order of scores, a repeated member would get its greatest, not its last.
+                    // Sorted by score, a repeated member would not keep its last score.
                     None => (sort_key_of_name(name), name),
                 }
             }
@@ -113,7 +116,7 @@ impl Rest<'_> {
     }
 }
 
-/// The piece that [`Rest::take`] has made an item of.
+/// The piece that [`Order::take`] has made an item of.
 fn piece_of(kind: Kind, item: Item) -> Piece {
     let (name, mut value) = (item.name, item.value);
     let mut take_last = |length: usize| value.split_off(value.len().saturating_sub(length));
@@ -137,9 +140,10 @@ impl<'a> KeyLoad<'a> {
                 builder: Builder::for_load(key, keyspace),
                 ready: Vec::new(),
             },
-            unsorted_count: 0,
-            unsorted_bytes: 0,
-            rest: None,
+            held: Vec::new(),
+            count: 0,
+            bytes: 0,
+            order: None,
         }
     }
 
@@ -152,34 +156,42 @@ impl<'a> KeyLoad<'a> {
     /// # Errors
     /// Those of `push`, or of a temporary file.
     pub fn piece(&mut self, piece: Piece, push: Push<'_>) -> Result<()> {
-        if let Some(sorting) = self.sorting
-            && self.unsorted_count >= UNSORTED_COUNT
-            && self.unsorted_bytes >= UNSORTED_BYTES
-        {
-            self.sorting = None;
-            self.begin_rest(sorting);
+        let Some(sorting) = self.sorting else {
+            return self.add(piece, push);
+        };
+        self.count += 1;
+        self.bytes += piece.bytes() + ELEMENT_OVERHEAD_BYTES;
+        self.held.push(piece);
+        if self.bytes <= UNSORTED_BYTES_MAX {
+            return Ok(());
         }
-        match &mut self.rest {
-            Some(rest) => {
-                if !rest.take(&piece)? {
-                    return Ok(());
-                }
-            }
-            None => {
-                self.unsorted_count += 1;
-                self.unsorted_bytes += piece.bytes();
-            }
+        if self.count > FEW {
+            self.begin_sorting(sorting);
         }
-        self.commands.add(piece, push)
+        self.release_held(push)
     }
 
-    fn begin_rest(&mut self, sorting: Sorting<'a>) {
+    fn release_held(&mut self, push: Push<'_>) -> Result<()> {
+        let mut held = std::mem::take(&mut self.held).into_iter();
+        held.try_for_each(|piece| self.add(piece, push))
+    }
+
+    fn add(&mut self, piece: Piece, push: Push<'_>) -> Result<()> {
+        let is_due = self.order.as_mut().map_or(Ok(true), |it| it.take(&piece))?;
+        match is_due {
+            true => self.commands.add(piece, push),
+            false => Ok(()),
+        }
+    }
+
+    fn begin_sorting(&mut self, sorting: Sorting<'a>) {
         let is_split = sorting.splits_sorted_sets && self.key().kind == Kind::SortedSet;
         if is_split {
             let Commands { builder, ready } = &mut self.commands;
             builder.continue_with(ZLOAD_SCORES, ready);
         }
-        self.rest = Some(Box::new(Rest {
+        self.sorting = None;
+        self.order = Some(Box::new(Order {
             last: (0, Vec::new()),
             late: Sorter::new(sorting.space),
             members: is_split.then(|| Sorter::new(sorting.space)),
@@ -191,11 +203,12 @@ impl<'a> KeyLoad<'a> {
     ///
     /// # Errors
     /// As [`KeyLoad::piece`].
-    pub fn end(self, push: Push<'_>) -> Result<()> {
+    pub fn end(mut self, push: Push<'_>) -> Result<()> {
+        self.release_held(push)?;
         let mut commands = self.commands;
-        if let Some(rest) = self.rest {
-            commands.add_sorted(rest.late, push)?;
-            if let Some(members) = rest.members {
+        if let Some(order) = self.order {
+            commands.add_sorted(order.late, push)?;
+            if let Some(members) = order.members {
                 (commands.builder).continue_with(ZLOAD_MEMBERS, &mut commands.ready);
                 commands.add_sorted(members, push)?;
             }

@@ -10,7 +10,7 @@
 //! | [`rdb`], [`json_lines`], [`aof`], [`file`](mod@file), `transactions.rs` | the file formats |
 //! | [`redis`] | a running Redis: as a source, as a master, as a target |
 //! | `import/` | keys and replayed commands become the commands of a load |
-//! | [`key_load`], `sorter.rs`, [`temp`] | long collections are loaded in the order of their trees |
+//! | [`key_load`], `sorter.rs`, [`temp`] | loading long collections in their order |
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
 //! | [`reread`] | following a master by its stream, and reading changed documents again |
 //! | [`rescan`] | following a master by its keyspace notifications |

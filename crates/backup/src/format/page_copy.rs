@@ -2,7 +2,7 @@
 //!
 //! Pages are stored by their numbers, but are needed in the order of their tree. So nearly each
 //! lookup in the backup would fetch and expand a whole block, and the keys of another file. Instead
-//! the first lookup in a tree copies all its pages to a [`Spill`], where each is a block of its own.
+//! the first lookup in a tree copies all its pages to a [`Spill`], each as a block of its own.
 //!
 //! ```text
 //! group   number of a page 8 | offset of its block 8 ...
@@ -12,6 +12,7 @@
 //! damage and a full disk merely end the copy early.
 
 use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{BufMut, Bytes};
 use mds_commands::TreeName;
@@ -30,6 +31,10 @@ const PLACE_BYTES: usize = 2 * size_of::<u64>();
 /// Memory has 16 bytes for each group of a tree. So many cover about 100 GB.
 const GROUPS_MAX: usize = 1 << 20;
 
+/// A command asks for pages ahead of those that it reads, and the next one asks for them again. So
+/// the last blocks stay in this part of the memory.
+const RECENT_PART: usize = 4;
+
 /// The records of a backup, for reading one key.
 pub(super) struct PageCopy<'a, 'b> {
     contents: &'a Contents<'b>,
@@ -37,8 +42,36 @@ pub(super) struct PageCopy<'a, 'b> {
 }
 
 struct Copied<'a> {
-    spill: Spill<'a>,
+    blocks: Blocks<'a>,
     trees: Vec<Tree>,
+}
+
+/// A spill, and the blocks that were last read from it.
+struct Blocks<'a> {
+    spill: Spill<'a>,
+    recent: BTreeMap<u64, Bytes>,
+    /// Their offsets, oldest first.
+    offsets: VecDeque<u64>,
+    recent_bytes: usize,
+    recent_bytes_max: usize,
+}
+
+impl Blocks<'_> {
+    fn read(&mut self, offset: u64) -> Result<Bytes> {
+        if let Some(block) = self.recent.get(&offset) {
+            return Ok(block.clone());
+        }
+        let (block, _) = self.spill.read(offset)?;
+        self.recent.insert(offset, block.clone());
+        self.offsets.push_back(offset);
+        self.recent_bytes += block.len();
+        while self.recent_bytes > self.recent_bytes_max
+            && let Some(oldest) = self.offsets.pop_front()
+        {
+            self.recent_bytes -= self.recent.remove(&oldest).map_or(0, |it| it.len());
+        }
+        Ok(block)
+    }
 }
 
 struct Tree {
@@ -57,8 +90,16 @@ fn page_of(key: &Bytes) -> Option<(Bytes, u64)> {
 
 impl<'a, 'b> PageCopy<'a, 'b> {
     pub(super) fn new(contents: &'a Contents<'b>, space: &'a dyn TempSpace) -> PageCopy<'a, 'b> {
+        let recent_bytes_max = space.memory_bytes() / RECENT_PART;
+        let blocks = Blocks {
+            spill: Spill::new(space, space.memory_bytes() - recent_bytes_max),
+            recent: BTreeMap::new(),
+            offsets: VecDeque::new(),
+            recent_bytes: 0,
+            recent_bytes_max,
+        };
         let copied = Copied {
-            spill: Spill::new(space, space.memory_bytes()),
+            blocks,
             trees: Vec::new(),
         };
         PageCopy {
@@ -71,16 +112,16 @@ impl<'a, 'b> PageCopy<'a, 'b> {
         let Some((prefix, number)) = page_of(key) else {
             return Ok(None);
         };
-        let Copied { spill, trees } = &mut *self.copied.borrow_mut();
+        let Copied { blocks, trees } = &mut *self.copied.borrow_mut();
         if let Some(tree) = trees.iter().find(|tree| tree.prefix == prefix) {
-            return tree.page(number, spill);
+            return tree.page(number, blocks);
         }
         let tree = trees.push_mut(Tree {
             prefix,
             groups: Vec::new(),
         });
-        match tree.copy(self.contents, spill) {
-            Ok(()) | Err(Error::Input(_)) => tree.page(number, spill),
+        match tree.copy(self.contents, &mut blocks.spill) {
+            Ok(()) | Err(Error::Input(_)) => tree.page(number, blocks),
             Err(error) => Err(error),
         }
     }
@@ -120,15 +161,15 @@ impl Tree {
         }
     }
 
-    fn page(&self, number: u64, spill: &mut Spill<'_>) -> Result<Option<Bytes>> {
+    fn page(&self, number: u64, blocks: &mut Blocks<'_>) -> Result<Option<Bytes>> {
         let index = self.groups.partition_point(|(last, _)| *last < number);
         let Some((_, offset)) = self.groups.get(index) else {
             return Ok(None);
         };
-        let (group, _) = spill.read(*offset)?;
+        let group = blocks.read(*offset)?;
         let mut places = group.as_chunks().0.as_chunks().0.iter();
         match places.find(|[own, _]| u64::from_be_bytes(*own) == number) {
-            Some([_, offset]) => Ok(Some(spill.read(u64::from_be_bytes(*offset))?.0)),
+            Some([_, offset]) => blocks.read(u64::from_be_bytes(*offset)).map(Some),
             None => Ok(None),
         }
     }

@@ -16,7 +16,7 @@ fn scattered() -> Fake {
         for command in [
             format!("HSET h{}", all(|n| format!(" {n} {}", !n))),
             format!("SADD s{}", all(|n| format!(" member-{n}"))),
-            format!("ZADD z{}", all(|n| format!(" {} {n}", n % 9_973))),
+            format!("ZADD z{}", all(|n| format!(" {} {n:080}", n % 9_973))),
         ] {
             ask(&cluster, Some(0), command);
         }

@@ -109,7 +109,7 @@ fn assert_has(cluster: &Fake, keyspace: Keyspace, kind: Kind, pieces: &[Piece]) 
 #[test]
 fn a_page_is_written_about_once_and_hardly_read() {
     for kind in [Kind::Hash, Kind::Set, Kind::SortedSet] {
-        let (cluster, pieces) = (cluster(), pieces(kind, 60_000, u64::MAX));
+        let (cluster, pieces) = (cluster(), pieces(kind, 40_000, u64::MAX));
         load(&cluster, Mapping::All, kind, &pieces).unwrap();
         let records = cluster.snapshot();
         let values = records.iter().filter_map(|record| record.value());
@@ -125,7 +125,7 @@ fn a_page_is_written_about_once_and_hardly_read() {
 fn the_last_of_repeated_names_stays_however_often_a_load_is_interrupted() {
     let mut crashes = 0;
     for (seed, kind) in (0..).zip([Kind::Hash, Kind::Set, Kind::SortedSet].repeat(4)) {
-        let (cluster, pieces) = (cluster(), pieces(kind, 3_000, [200, 2_000][seed % 2]));
+        let (cluster, pieces) = (cluster(), pieces(kind, 5_500, [200, 2_000][seed % 2]));
         let keyspace = (seed < 6).then_some(0);
         cluster.lock().faults = Some(SplitMix64::new(seed as u64));
         cluster.lock().is_old = seed % 5 == 0;
@@ -140,7 +140,7 @@ fn the_last_of_repeated_names_stays_however_often_a_load_is_interrupted() {
 
 #[test]
 fn fields_keep_their_expiries() {
-    let (cluster, pieces) = (cluster(), pieces(Kind::ExpiringHash, 2_000, u64::MAX));
+    let (cluster, pieces) = (cluster(), pieces(Kind::ExpiringHash, 4_500, u64::MAX));
     load(&cluster, Mapping::All, Kind::ExpiringHash, &pieces).unwrap();
     assert_has(&cluster, Some(0), Kind::ExpiringHash, &pieces);
 }
@@ -148,8 +148,9 @@ fn fields_keep_their_expiries() {
 #[test]
 fn the_commands_do_not_depend_on_the_memory() {
     for kind in KINDS {
-        let pieces = pieces(kind, 4_000, 3_000);
+        let pieces = pieces(kind, 6_000, 3_000);
         let with = |memory_bytes| commands(kind, &pieces, Some(memory_bytes));
+        assert!(with(10_000) != commands(kind, &pieces, None), "{kind:?}");
         assert!(with(10_000) == with(usize::MAX), "{kind:?}");
     }
 }
@@ -157,9 +158,11 @@ fn the_commands_do_not_depend_on_the_memory() {
 #[test]
 fn a_hash_or_set_that_keeps_its_order_is_not_sorted() {
     let field = |n: u32| Piece::Field(n.to_string().into(), vec![0; 150].into(), None);
+    let large = |n: u32| Piece::Field(n.to_string().into(), vec![0; 100_000].into(), None);
     let member = |n: u32| Piece::Element(n.to_string().into());
     for (kind, pieces) in [
         (Kind::Hash, Vec::from_iter((0..512).map(field))),
+        (Kind::Hash, Vec::from_iter((0..8).map(large))),
         (Kind::Set, Vec::from_iter((0..4_000).map(member))),
     ] {
         assert!(commands(kind, &pieces, Some(0)) == commands(kind, &pieces, None));
