@@ -74,6 +74,14 @@ pub fn engine_range(
     (from.freeze(), to.freeze())
 }
 
+/// The smallest key after all that have a prefix, if there is one.
+pub(crate) fn behind_prefix(prefix: &[u8]) -> Option<Bytes> {
+    let mut end = prefix.to_vec();
+    while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
+    *end.last_mut()? += 1;
+    Some(end.into())
+}
+
 /// The range of all keyspaces of a partition.
 pub(crate) fn partition_range(partition: PartitionId) -> (Bytes, Bytes) {
     let (from, _) = engine_range(partition, Keyspace::Eventual, None);

@@ -41,6 +41,7 @@ mod compression;
 mod damage;
 mod damage_record;
 mod flush;
+mod headers;
 mod index_loss;
 mod ingestion;
 mod judge;

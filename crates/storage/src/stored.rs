@@ -19,7 +19,10 @@ use lz4_flex::block::{
     CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size,
 };
 use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::record::HEADER_BYTES;
 use mds_types::{DecodeError, Record};
+
+use crate::engine::{HEAD_BYTES, Head};
 
 /// The plain formats are those of [`Record::encode`], which must never use this number.
 const COMPRESSED: u8 = 3;
@@ -27,6 +30,9 @@ const PLAIN_FORMATS: [u8; 2] = [1, 2];
 
 /// The format and the plain length.
 const PREFIX_BYTES: usize = 1 + 4;
+
+// A head has the whole header, with the type of a collection.
+const _: () = assert!(PREFIX_BYTES + HEADER_BYTES < HEAD_BYTES);
 
 /// Shorter values rarely repeat enough of themselves to pay for the attempt.
 const VALUE_BYTES_MIN: usize = 128;
@@ -152,6 +158,28 @@ pub(crate) fn decode_header(stored: Bytes) -> Result<Record, DecodeError> {
     Record::decode(stored.slice_ref(head))
 }
 
+/// The [header](Record::header) of the stored record with this head. What the head lacks of the
+/// record's key is taken from `key`.
+pub(crate) fn header_in(key: &[u8], head: Head<'_>) -> Result<Record, DecodeError> {
+    let mut plain = head.bytes;
+    if is_compressed(plain) {
+        let is_plain = |rest: &&[u8]| rest.first().is_some_and(|it| PLAIN_FORMATS.contains(it));
+        let rest = plain.get(PREFIX_BYTES..).filter(is_plain);
+        plain = rest.ok_or(DecodeError::Malformed("compressed record"))?;
+    }
+    let key_offset = Record::key_offset(plain);
+    let key_end = key_offset + key.len();
+    let known = &plain[..plain.len().min(key_end)];
+    let unseen_bytes = head.value_bytes.saturating_sub(head.bytes.len());
+    let rest = (known.len().checked_sub(key_offset)).and_then(|seen| key.get(seen..));
+    let rest = rest.filter(|rest| rest.len() <= unseen_bytes);
+    let header = Record::decode([known, rest.unwrap_or_default()].concat().into())?;
+    if header.value().is_none() && plain.len() + unseen_bytes > key_end {
+        return Err(DecodeError::Malformed("tombstone with a value"));
+    }
+    Ok(header)
+}
+
 #[cfg(test)]
 mod tests {
     use mds_types::random::SplitMix64;
@@ -185,6 +213,26 @@ mod tests {
                 assert!(decode(stored) == Ok(record));
             }
         }
+    }
+
+    #[test]
+    fn a_header_is_read_from_a_head_and_the_key() {
+        let (mut record, _) = encoded(Body::Collection(Collection::Hash, vec![0; 500].into()));
+        record.key = vec![b'k'; 100].into();
+        let mut plain = Vec::new();
+        record.encode(&mut plain);
+        for stored in [&compress(&plain).unwrap()[..], &plain] {
+            for length in 0..=stored.len() {
+                let (bytes, value_bytes) = (&stored[..length], stored.len());
+                let header = header_in(&record.key, Head { bytes, value_bytes });
+                assert!(length < HEAD_BYTES || header == Ok(record.header()));
+                let truncated = header_in(&record.key, Head::of(bytes));
+                assert!(length > HEADER_BYTES + 100 || truncated.is_err());
+            }
+        }
+        let (record, tombstone) = encoded(Body::Tombstone);
+        assert_eq!(header_in(b"key", Head::of(&tombstone)), Ok(record));
+        assert!(header_in(b"key", Head::of(&[&tombstone[..], b"v"].concat())).is_err());
     }
 
     #[test]

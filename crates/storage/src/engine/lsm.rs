@@ -10,7 +10,7 @@
 //! | Part | Modules |
 //! |---|---|
 //! | The files of one instant, and the commit of the next | [`version`], [`tree`], [`output`] |
-//! | Reads | [`lookup`], [`probes`], [`snapshot`], [`visibility`] |
+//! | Reads | [`lookup`], [`probes`], [`snapshot`], [`heads`], [`visibility`] |
 //! | Merges, garbage collection and the conversion | [`compaction`], [`sample`] |
 //! | Formats | [`version_file`], [`blob`], [`database`], [`limits`] |
 //! | Checks of files | [`checksums`], [`scrub`], [`confirmed`], [`versions`], [`archives`] |
@@ -34,6 +34,7 @@ mod confirmed;
 mod data_file;
 mod database;
 mod hashes;
+mod heads;
 mod health;
 mod limits;
 mod lookup;
@@ -78,8 +79,8 @@ pub(super) use self::versions::is_created;
 use super::kind::EngineOptions;
 use super::mark::MarkFile;
 use super::{
-    Backlog, Compaction, Engine, EngineError, FileId, KeyRange, Mark, ReadLimits, Recode, RunItem,
-    RunOrder, Scrubbing, Snapshot, Trust, Visitor,
+    Backlog, Compaction, Engine, EngineError, FileId, HeadCheck, HeadVisitor, KeyRange, Mark,
+    ReadLimits, Recode, RunItem, RunOrder, Scrubbing, Snapshot, Trust, Visitor,
 };
 use crate::pace::Pace;
 
@@ -266,6 +267,15 @@ impl Engine for LsmEngine {
             }
             Ok(())
         })
+    }
+
+    fn visit_heads(
+        &self,
+        range: (&[u8], &[u8]),
+        is_plausible: HeadCheck,
+        visitor: HeadVisitor<'_>,
+    ) -> Result<(), EngineError> {
+        self.call(|open| heads::visit(&open.tree, range, is_plausible, visitor))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {

@@ -84,6 +84,34 @@ pub type KeyRange = (Bytes, Bytes);
 /// Is shown a key and its value, and returns whether it wants the next pair.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], Bytes) -> bool;
 
+/// A [`Head`] has at least so many bytes of a longer value.
+pub const HEAD_BYTES: usize = 48;
+
+/// The first bytes of a value, or all of them.
+#[derive(Clone, Copy, Debug)]
+pub struct Head<'a> {
+    /// Those bytes.
+    pub bytes: &'a [u8],
+    /// The length of the whole value.
+    pub value_bytes: usize,
+}
+
+impl Head<'_> {
+    /// The head that is a whole value.
+    pub fn of(value: &[u8]) -> Head<'_> {
+        Head {
+            bytes: value,
+            value_bytes: value.len(),
+        }
+    }
+}
+
+/// Is shown a key and the head of its value, and returns whether it wants the next pair.
+pub type HeadVisitor<'a> = &'a mut dyn FnMut(&[u8], Head<'_>) -> bool;
+
+/// Whether the head of this key's value may be used although no checksum has covered it.
+pub type HeadCheck = fn(&[u8], Head<'_>) -> bool;
+
 /// Why an engine failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
@@ -237,6 +265,18 @@ pub trait Engine: Send + Sync + 'static {
         visitor: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), EngineError> {
         self.visit(from, to, &mut |key, _| visitor(key)).map(drop)
+    }
+
+    /// As [`Engine::visit`], for the heads of the values. An engine that stores large values apart
+    /// does not read the rest of them, unless a head is unverified and not plausible.
+    fn visit_heads(
+        &self,
+        (from, to): (&[u8], &[u8]),
+        _is_plausible: HeadCheck,
+        visitor: HeadVisitor<'_>,
+    ) -> Result<(), EngineError> {
+        let visitor = &mut |key: &[u8], value: Bytes| visitor(key, Head::of(&value));
+        self.visit(from, to, visitor).map(drop)
     }
 
     /// The first pairs with `from <= key < to`, in order and of one snapshot: up to `limit`, and no

@@ -1,8 +1,8 @@
 //! Listing the live keys of a partition, without their values.
 //!
 //! A listing costs what it returns: it seeks to its prefix, takes the tables' live keys from an
-//! order of their own, and passes the engine's tombstones, pages and large values with the
-//! [skip cache](super::skips), so that it reads each of them once.
+//! order of their own, and reads only the [headers](super::headers) of the engine's records. It
+//! passes the engine's tombstones with the [skip cache](super::skips), so that it reads each once.
 //!
 //! **Invariants**, as for [scans](super::scan)
 //!
@@ -11,16 +11,15 @@
 //! 2. No header is older than a record that was visible when the call began.
 //! 3. The work for one page is bounded, and each page ends after the key at which it began.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use mds_types::{PartitionId, Record};
 
+use super::headers::Visited;
 use super::skips::{RECORD_COST, SKIPPED_COST_MIN, Skip, successor};
 use super::{StoreError, StoreReader, Tables};
-use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_key};
-use crate::stored;
+use crate::keys::{Keyspace, behind_prefix, engine_key};
 use crate::table::{PartitionKeys, Table, is_live_key};
 
 /// The cost of the records that one page reads, in bytes: about 25,000 tombstones.
@@ -29,7 +28,7 @@ const PAGE_COST_MAX: usize = 8 * 1024 * 1024;
 /// The live keys that one step takes from the engine, and from each table.
 const STEP_KEYS_MAX: usize = 4_096;
 
-/// The keys that [`StoreReader::find_key`] looks at in the engine, and in each table.
+/// The keys that [`StoreReader::find_key`] looks at in each table.
 const SEARCHED_KEYS_MAX: usize = 32 * 1024;
 
 /// The keys of a partition that have a prefix, from some key on.
@@ -56,13 +55,8 @@ impl KeySpan<'_> {
 
     /// The smallest engine key after all that have the prefix.
     fn engine_end(&self) -> Bytes {
-        let mut end = self.engine_key(self.prefix).to_vec();
-        // The byte of the keyspace ends this loop.
-        while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
-        if let Some(last) = end.last_mut() {
-            *last += 1;
-        }
-        end.into()
+        // There is one, because of the byte of the keyspace.
+        behind_prefix(&self.engine_key(self.prefix)).unwrap_or_default()
     }
 }
 
@@ -86,6 +80,31 @@ fn oldest_segment(tables: &Tables) -> u64 {
     oldest.map_or(tables.active.segment(), |table| table.segment())
 }
 
+/// A key that was live in a table, or in the engine.
+enum Found {
+    InTable(Bytes),
+    InEngine(Record),
+}
+
+impl Found {
+    fn key(&self) -> &Bytes {
+        match self {
+            Found::InTable(key) | Found::InEngine(Record { key, .. }) => key,
+        }
+    }
+}
+
+/// Each key up to `end` once, in order, and with its header if the engine has one.
+fn merged(of_tables: Vec<Bytes>, of_engine: Vec<Record>, end: Option<&Bytes>) -> Vec<Found> {
+    let of_engine = of_engine.into_iter().map(Found::InEngine);
+    let mut found = Vec::from_iter(of_engine.chain(of_tables.into_iter().map(Found::InTable)));
+    // The sort is stable, and merges the sorted runs that it finds.
+    found.sort_by(|one, other| one.key().cmp(other.key()));
+    found.dedup_by(|later, first| later.key() == first.key());
+    found.truncate(found.partition_point(|it| end.is_none_or(|end| it.key() <= end)));
+    found
+}
+
 /// What one pass over the engine has found.
 #[derive(Default)]
 struct EnginePass {
@@ -98,22 +117,23 @@ struct EnginePass {
 }
 
 impl EnginePass {
-    fn take_record(&mut self, record: &Record, plain_bytes: usize) {
-        let cost = RECORD_COST + plain_bytes;
-        self.cost += cost;
-        if !is_live_key(record) {
-            self.extend_gap(&record.key, &record.key, cost);
-            return self.gap_end.push(0);
+    /// Returns whether the pass goes on: it has neither enough keys, nor has it cost enough.
+    fn take(&mut self, visited: Visited, limit: usize) -> bool {
+        let (header, is_live) = (&visited.header, is_live_key(&visited.header));
+        self.cost += visited.cost;
+        if self.page.headers.len() + usize::from(is_live) >= limit || self.cost >= PAGE_COST_MAX {
+            self.page.end = Some(header.key.clone());
         }
-        if cost >= SKIPPED_COST_MIN {
-            self.skips.push(Skip::of_key(record.header(), cost));
+        if is_live {
+            self.end_gap();
+            self.page.headers.push(visited.header);
+        } else if let Some(tree_end) = &visited.tree_end {
+            self.extend_gap(&header.key, tree_end, visited.cost);
+        } else {
+            self.extend_gap(&header.key, &header.key, visited.cost);
+            self.gap_end.push(0);
         }
-        self.take_header(record.header());
-    }
-
-    fn take_header(&mut self, header: Record) {
-        self.end_gap();
-        self.page.headers.push(header);
+        self.page.end.is_none()
     }
 
     fn extend_gap(&mut self, start: &[u8], end: &[u8], cost: usize) {
@@ -127,18 +147,9 @@ impl EnginePass {
             self.skips.push(Skip {
                 start,
                 end: Bytes::copy_from_slice(&self.gap_end),
-                header: None,
                 cost,
             });
         }
-    }
-
-    /// Ends the page at this key if it has enough keys or has cost enough. Returns whether it has.
-    fn ends_at(&mut self, key: &[u8], limit: usize) -> bool {
-        if self.page.headers.len() >= limit || self.cost >= PAGE_COST_MAX {
-            self.page.end = Some(Bytes::copy_from_slice(key));
-        }
-        self.page.end.is_some()
     }
 }
 
@@ -162,9 +173,9 @@ impl StoreReader {
             let step = self.key_step(KeySpan { after, ..span }, step_keys, &mut cost)?;
             for header in step.headers.into_iter().filter(is_wanted) {
                 bytes += header.encoded_len();
-                page.end = Some(header.key.clone());
                 page.headers.push(header);
                 if page.headers.len() >= limit || bytes >= bytes_max {
+                    page.end = page.headers.last().map(|last| last.key.clone());
                     return Ok(page);
                 }
             }
@@ -182,16 +193,14 @@ impl StoreReader {
     /// As [`StoreReader::get`].
     pub fn header(&self, key: &[u8]) -> Result<Option<Record>, StoreError> {
         let record = self.get_or(key, || {
-            let partition = self.partition_of(key);
-            let skip = self.shared.skips.lock().containing(partition, key).cloned();
-            match skip.and_then(|skip| skip.header) {
-                Some(header) => Ok(Some(header)),
-                None => {
-                    let value = self.shared.engine_value(partition, key)?;
-                    let decode = |value| self.shared.decode_header(key, value);
-                    value.map(decode).transpose()
-                }
-            }
+            let (partition, mut found) = (self.partition_of(key), None);
+            let from = engine_key(partition, Keyspace::Eventual, key);
+            let to = successor(&from);
+            self.visit_headers(partition, (from, &to), |visited| {
+                found = Some(visited.header);
+                false
+            })?;
+            Ok(found)
         })?;
         Ok(record.as_ref().map(Record::header))
     }
@@ -212,20 +221,18 @@ impl StoreReader {
             return Ok(Some(Bytes::copy_from_slice(key)));
         }
         let (from, to) = (span.engine_key(&span.start()), span.engine_end());
-        let (mut seen, mut last) = (0, None);
-        let engine = self.shared.readable_engine()?;
-        let visited = engine.visit_keys(&from, &to, &mut |key| {
-            let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
-            seen += 1;
-            if tables_end.as_ref().is_some_and(|end| key > &end[..]) {
+        let (mut cost, mut last) = (0, None);
+        self.visit_headers(span.partition, (from, &to), |visited| {
+            let key = visited.header.key;
+            cost += visited.cost;
+            if tables_end.as_ref().is_some_and(|end| key > end) {
                 return false;
             }
-            if is_it(key) || seen == SEARCHED_KEYS_MAX {
-                last = Some(Bytes::copy_from_slice(key));
+            if is_it(&key) || cost >= PAGE_COST_MAX {
+                last = Some(key);
             }
             last.is_none()
-        });
-        self.shared.noting_damage(Some(span.partition), visited)?;
+        })?;
         Ok(last.or(tables_end))
     }
 
@@ -266,24 +273,21 @@ impl StoreReader {
         let of_engine = self.engine_keys(span, tables_end.as_deref(), limit, cost)?;
         *cost += RECORD_COST * of_tables.len();
         let end = earlier(of_engine.end, tables_end);
-        let of_engine = (of_engine.headers.into_iter()).map(|it| (it.key.clone(), Some(it)));
-        let mut found: BTreeMap<Bytes, Option<Record>> =
-            of_tables.into_iter().map(|key| (key, None)).collect();
-        found.extend(of_engine);
-        found.retain(|key, _| end.as_ref().is_none_or(|end| key <= end));
+        let found = merged(of_tables, of_engine.headers, end.as_ref());
         let (entries, has_flushed) = {
             let tables = self.shared.tables.read();
-            let entries: Vec<_> = found.keys().map(|key| tables.get(key).cloned()).collect();
+            let entries = Vec::from_iter(found.iter().map(|it| tables.get(it.key()).cloned()));
             (entries, oldest_segment(&tables) != oldest)
         };
         let mut headers = Vec::with_capacity(found.len());
-        for ((key, of_engine), entry) in found.into_iter().zip(entries) {
-            headers.extend(match entry {
-                Some(entry) if entry.is_live_key => Some(self.shared.decode(&entry)?.header()),
-                Some(_) => None,
+        for (found, entry) in found.into_iter().zip(entries) {
+            headers.extend(match (entry, found) {
+                (Some(entry), _) if entry.is_live_key => Some(self.shared.decode(&entry)?.header()),
+                (Some(_), _) => None,
                 // The table that is gone may have had a newer record than the engine showed.
-                None if has_flushed => self.header(&key)?.filter(is_live_key),
-                None => of_engine,
+                (None, found) if has_flushed => self.header(found.key())?.filter(is_live_key),
+                (None, Found::InEngine(header)) => Some(header),
+                (None, Found::InTable(_)) => None,
             });
         }
         Ok(KeyPage { headers, end })
@@ -309,51 +313,18 @@ impl StoreReader {
             let skip = shared.skips.lock().next_from(partition, &from).cloned();
             let skip = skip.filter(|skip| span.engine_key(&skip.start) < end);
             let to = (skip.as_ref()).map_or(end.clone(), |skip| span.engine_key(&skip.start));
-            let start = span.engine_key(&from);
-            self.visit_headers(partition, (&start, &to), |record, plain_bytes| {
-                pass.take_record(record, plain_bytes);
-                !pass.ends_at(&record.key, limit)
-            })?;
+            let range = (span.engine_key(&from), &to[..]);
+            self.visit_headers(partition, range, |visited| pass.take(visited, limit))?;
             let Some(skip) = skip.filter(|_| pass.page.end.is_none()) else {
                 break;
             };
             pass.cost += RECORD_COST + skip.start.len();
-            match skip.header {
-                Some(header) => {
-                    pass.take_header(header);
-                    pass.ends_at(&skip.start, limit);
-                }
-                None => pass.extend_gap(&skip.start, &skip.end, skip.cost),
-            }
+            pass.extend_gap(&skip.start, &skip.end, skip.cost);
             from = skip.end;
         }
         pass.end_gap();
         shared.skips.lock().learn(generation, partition, pass.skips);
         *cost = pass.cost;
         Ok(pass.page)
-    }
-
-    /// Shows the header and the plain length of each record in a range of engine keys, until
-    /// `visitor` returns false.
-    fn visit_headers(
-        &self,
-        partition: PartitionId,
-        (from, to): (&[u8], &[u8]),
-        mut visitor: impl FnMut(&Record, usize) -> bool,
-    ) -> Result<(), StoreError> {
-        if from >= to {
-            return Ok(());
-        }
-        let mut goes_on = Ok(true);
-        let engine = self.shared.readable_engine()?;
-        let visited = engine.visit(from, to, &mut |key, value| {
-            let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
-            let plain_bytes = stored::plain_len(&value);
-            let header = self.shared.decode_header(key, value);
-            goes_on = header.map(|header| visitor(&header, plain_bytes));
-            matches!(goes_on, Ok(true))
-        });
-        self.shared.noting_damage(Some(partition), visited)?;
-        goes_on.map(drop)
     }
 }

@@ -405,7 +405,8 @@ impl Shared {
         self.check_decoded(key, stored::decode_header(value))
     }
 
-    fn check_decoded(
+    /// Passes on what was decoded of an engine value, if it is a record of this key.
+    pub(super) fn check_decoded(
         &self,
         key: &[u8],
         decoded: Result<Record, DecodeError>,

@@ -1,9 +1,7 @@
 //! The skip cache: ranges of the engine that a listing of keys need not read.
 //!
-//! To the engine a tombstone is an ordinary value, and the header of a record is part of its value.
-//! So a listing would read every tombstone, every page of a collection and every large value, each
-//! time. Instead it remembers two kinds of *skips*: a range without a live key, and the header of a
-//! large record.
+//! To the engine a tombstone is an ordinary value, so a listing would read every tombstone each
+//! time. Instead it remembers *skips*: ranges without a live key.
 //!
 //! **Invariants**
 //!
@@ -16,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
-use mds_types::{PartitionId, Record};
+use mds_types::PartitionId;
 
 use crate::table::Table;
 
@@ -37,8 +35,6 @@ const CACHE_SHARE: usize = 8;
 pub(super) struct Skip {
     pub(super) start: Bytes,
     pub(super) end: Bytes,
-    /// The only live key in the range. `None` if there is none.
-    pub(super) header: Option<Record>,
     /// The approximate cost of reading the range.
     pub(super) cost: usize,
 }
@@ -49,21 +45,11 @@ pub(super) fn successor(key: &[u8]) -> Bytes {
 }
 
 impl Skip {
-    /// The skip of one live key.
-    pub(super) fn of_key(header: Record, cost: usize) -> Skip {
-        Skip {
-            start: header.key.clone(),
-            end: successor(&header.key),
-            header: Some(header),
-            cost,
-        }
-    }
-
     fn bytes(&self) -> usize {
         SKIP_BYTES + self.start.len() + self.end.len()
     }
 
-    /// The parts of a range without live keys that lie between these new ones, which are sorted.
+    /// Its parts that lie between these new live keys, which are sorted.
     /// If those would be too small, only the first and the last part are kept.
     fn split(&self, keys: &[&[u8]]) -> Vec<Skip> {
         let step = match self.cost / (keys.len() + 1) >= SKIPPED_COST_MIN {
@@ -75,7 +61,6 @@ impl Skip {
         let part = |index: usize| Skip {
             start: (index.checked_sub(1)).map_or(self.start.clone(), |it| successor(keys[it])),
             end: (keys.get(index)).map_or(self.end.clone(), |it| Bytes::copy_from_slice(it)),
-            header: None,
             cost,
         };
         parts.map(part).collect()
@@ -107,7 +92,7 @@ impl SkipCache {
     }
 
     /// The skip that contains a key.
-    pub(super) fn containing(&self, partition: PartitionId, key: &[u8]) -> Option<&Skip> {
+    fn containing(&self, partition: PartitionId, key: &[u8]) -> Option<&Skip> {
         let mut before = (self.skips.get(&partition)?).range::<[u8], _>((Unbounded, Included(key)));
         let (_, skip) = before.next_back()?;
         (*key < *skip.end).then_some(skip)
@@ -126,37 +111,25 @@ impl SkipCache {
         }
     }
 
-    /// Corrects the skips for a table that the engine has ingested, and adds its large records.
+    /// Corrects the skips for a table that the engine has ingested.
     pub(super) fn on_flushed(&mut self, table: &Table) {
         self.generation += 1;
         let mut changed: BTreeMap<(PartitionId, Bytes), Vec<&[u8]>> = BTreeMap::new();
-        let mut large = Vec::new();
-        for entry in table.entries() {
-            if let Some(skip) = self.containing(entry.partition, entry.key())
-                && (entry.is_live_key || skip.header.is_some())
-            {
+        for entry in table.entries().iter().filter(|entry| entry.is_live_key) {
+            if let Some(skip) = self.containing(entry.partition, entry.key()) {
                 let keys = changed.entry((entry.partition, skip.start.clone()));
                 keys.or_default().push(entry.key());
-            }
-            if entry.is_live_key && entry.encoded.len() >= SKIPPED_COST_MIN {
-                large.push(entry);
             }
         }
         let mut parts = Vec::new();
         for ((partition, start), mut keys) in changed {
-            if let Some(skip) = (self.remove(partition, &start)).filter(|it| it.header.is_none()) {
+            if let Some(skip) = self.remove(partition, &start) {
                 keys.sort_unstable();
                 parts.extend(skip.split(&keys).into_iter().map(|it| (partition, it)));
             }
         }
         for (partition, part) in parts {
             self.insert(partition, part);
-        }
-        for entry in large {
-            if let Ok(record) = entry.record() {
-                let skip = Skip::of_key(record.header(), entry.encoded.len());
-                self.insert(entry.partition, skip);
-            }
         }
     }
 

@@ -5,9 +5,11 @@
 //!                | value length 4 | the same 4 | key | value
 //! section meta   "META" | a block of named properties
 //! reference      offset | file number | value length | the same     (variable-length integers)
+//!                | the first 48 bytes of the value
 //! ```
 //!
-//! The checksum covers the key and the value.
+//! The checksum covers the key and the value. Releases up to 0.6.0 end a reference before those
+//! [first bytes](super::heads), and ignore them.
 
 use std::fs::File;
 use std::io::{BufWriter, Read, Write};
@@ -27,9 +29,12 @@ use super::data_file::descriptor_key;
 use super::hashes::hash_to_end;
 use super::lookup::{Wait, put_varint, read_at, take_varint};
 use super::version_file::ValueCount;
-use crate::engine::EngineError;
+use crate::engine::{EngineError, HEAD_BYTES, Head};
 
 pub(super) const BLOB_HEADER_BYTES: usize = 4 + 16 + 8 + 2 + 4 + 4;
+
+/// The integers of a reference.
+const NUMBERS: usize = 4;
 
 /// The place of a value in a blob file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,11 +64,28 @@ impl BlobRef {
         })
     }
 
-    pub(super) fn encode(self) -> Vec<u8> {
+    /// The first bytes of the value, if an encoded reference has them.
+    pub(super) fn head_in(mut encoded: &[u8]) -> Option<&[u8]> {
+        for _ in 0..NUMBERS {
+            take_varint(&mut encoded)?;
+        }
+        encoded.get(..HEAD_BYTES)
+    }
+
+    /// The head of its value, which begins with these bytes.
+    pub(super) fn head(self, bytes: &[u8]) -> Head<'_> {
+        let value_bytes = self.bytes as usize;
+        Head { bytes, value_bytes }
+    }
+
+    pub(super) fn encode(self, value: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
-        for number in [self.offset, self.file, self.bytes.into(), self.bytes.into()] {
+        let length = self.bytes.into();
+        let numbers: [u64; NUMBERS] = [self.offset, self.file, length, length];
+        for number in numbers {
             put_varint(&mut out, number);
         }
+        out.extend_from_slice(value.get(..HEAD_BYTES).unwrap_or_default());
         out
     }
 
@@ -125,6 +147,23 @@ impl BlobFile {
         let length = key.len() + place.bytes as usize;
         let pair = read_at(&file, place.offset, &mut header, length, wait)?;
         self.verified(&header, pair, key, place)
+    }
+
+    /// Reads up to so many of the first bytes of a key's value, which cannot be verified. `None` if
+    /// the place has another key or length.
+    pub(super) fn read_start(
+        &self,
+        key: &[u8],
+        place: BlobRef,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let file = self.descriptor(Wait::Yes)?;
+        let mut header = [0; BLOB_HEADER_BYTES];
+        let length = key.len() + bytes_max.min(place.bytes as usize);
+        let pair = read_at(&file, place.offset, &mut header, length, Wait::Yes)?;
+        let lengths = Header::decode(&header).map(|it| (it.key_bytes.into(), it.value_bytes));
+        let is_it = lengths == Some((key.len(), place.bytes)) && pair.starts_with(key);
+        Ok(is_it.then(|| Bytes::from_owner(pair).slice(key.len()..)))
     }
 
     /// As [`BlobFile::read`], from content that begins at the value's place.
@@ -367,7 +406,11 @@ mod tests {
             bytes: 9,
         };
         assert_eq!(BlobRef::decode(&encoded), Some(place));
-        assert_eq!(place.encode(), encoded);
+        assert_eq!(BlobRef::head_in(&encoded), None);
+        let (head, with_head) = (&[7; HEAD_BYTES][..], place.encode(&[7; 100]));
+        assert_eq!(with_head, [&encoded, head].concat());
+        assert_eq!(BlobRef::decode(&with_head), Some(place));
+        assert_eq!(BlobRef::head_in(&with_head), Some(head));
         assert_eq!(BlobRef::decode(&[0x80]), None);
         assert_eq!(BlobRef::decode(&[]), None);
     }

@@ -102,7 +102,7 @@ impl<'a> Output<'a> {
             Some(value) if value.len() < SEPARATED_BYTES_MIN => (ValueType::Value, value.into()),
             Some(value) => (
                 ValueType::Indirection,
-                self.put_blob(&key, value)?.encode().into(),
+                self.put_blob(&key, value)?.encode(value).into(),
             ),
         };
         // The run gets its sequence number at the commit.

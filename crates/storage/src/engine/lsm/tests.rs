@@ -28,6 +28,7 @@ pub(super) const NO_WAIT: ReadLimits = ReadLimits {
 };
 
 mod by_hand;
+mod heads;
 mod lookups;
 mod low_disk;
 mod model;

@@ -140,3 +140,24 @@ fn the_scrub_names_a_file_that_it_cannot_read_for_another_reason_than_a_bad_sect
     assert!(what.contains(path.to_str().unwrap()), "{what}");
     assert!(store.reader().damaged_partitions().is_some());
 }
+
+#[test]
+fn a_listing_reads_no_blob_file() {
+    let (root, store) = on_disk();
+    fs::write(file_in(&root, "blobs"), b"").unwrap();
+    let (reader, mut keys) = (store.reader(), 0);
+    for partition in (1..4).map(PartitionId) {
+        let span = KeySpan {
+            partition,
+            prefix: b"",
+            after: None,
+        };
+        let page = reader.key_page(span, (99, usize::MAX), &|_| true).unwrap();
+        for header in page.headers {
+            assert_eq!(reader.header(&header.key).unwrap().as_ref(), Some(&header));
+            assert_eq!(header.version.hlc, Hlc(110));
+            keys += 1;
+        }
+    }
+    assert!(keys >= 10);
+}

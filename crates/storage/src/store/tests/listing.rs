@@ -126,6 +126,13 @@ fn listings_agree_with_a_map_while_keys_come_and_go_and_tables_are_flushed() {
             };
             let first = random.below(1_000);
             listed.write(named("", first..first + count), &body);
+            if body == page {
+                listed.write(pages("", 2 * (first % 30)), &page);
+                listed.write(
+                    pages("", first | 1).pop().filter(|_| first < 200),
+                    &value(1),
+                );
+            }
             match random.below(5) {
                 0 => listed.flush(),
                 1 => {
@@ -161,14 +168,34 @@ fn a_listing_reads_only_its_prefix_and_each_tombstone_once() {
     assert_eq!(listed.check("", 10), 101);
 }
 
+/// The keys of a tree's pages, after the prefix of a database.
+fn pages(database: &str, tree: u64) -> Vec<String> {
+    let page = |number| format!("{database}\0p{{ab}}{tree:020}{number:08}");
+    (0..100).map(page).collect()
+}
+
 #[test]
-fn a_listing_reads_no_large_value_that_was_flushed_or_listed_before() {
-    let mut listed = Listed::new(1 << 20);
-    listed.write(named("", 0..20), &value(LARGE_BYTES));
-    listed.flush();
-    assert_eq!(listed.check("", 7), 0);
-    listed.store.shared.skips.lock().clear();
-    assert_eq!([listed.check("", 7), listed.check("", 7)], [20, 0]);
+fn a_listing_reads_one_page_of_each_tree_and_misses_no_key_among_them() {
+    let page = Body::Collection(Collection::Page, vec![0; 4_000].into());
+    for database in ["", "\0{\x08}"] {
+        let mut listed = Listed::new(0);
+        listed.write((1..=10).flat_map(|tree| pages(database, 2 * tree)), &page);
+        // The marker of a load has the type of a page, and is in no tree.
+        listed.write([format!("{database}\0load{{ab}}01")], &page);
+        let names = ["\0look", "\0p{ab}", "\0p{ab}1", "z"].map(|it| format!("{database}{it}"));
+        listed.write(names.into_iter().chain(pages(database, 5)), &value(1));
+        listed.write(pages(database, 5).into_iter().take(50), &Body::Tombstone);
+        listed.flush();
+        assert_eq!(listed.check("", 512), 10 + 1 + 4 + 100);
+        let span = KeySpan {
+            partition: ONLY,
+            prefix: b"",
+            after: None,
+        };
+        let found = (listed.store.reader()).find_key(span, &|key| key.ends_with(b"z"));
+        assert_eq!(found.unwrap().unwrap(), format!("{database}z"));
+        assert_eq!(listed.counting.visited.load(Ordering::Relaxed), 115);
+    }
 }
 
 #[test]

@@ -1,0 +1,64 @@
+//! Visits of heads, in files of this release and of earlier ones.
+
+use super::*;
+use crate::engine::HEAD_BYTES;
+
+const VALUES: usize = 50;
+const LARGE_BYTES: usize = 100_000;
+
+fn run() -> Vec<RunItem> {
+    let length = |number: usize| [LARGE_BYTES, 10][number % 2];
+    let item = |number| (key(number), Some(vec![number as u8; length(number)].into()));
+    (0..VALUES).map(item).collect()
+}
+
+/// Checks all heads, and returns the number of those that are whole large values.
+fn visit(engine: &LsmEngine, is_plausible: HeadCheck) -> Result<usize, EngineError> {
+    let (mut expected, mut whole) = (run().into_iter(), 0);
+    engine.visit_heads((b"", b"z"), is_plausible, &mut |key, head| {
+        let (expected_key, value) = expected.next().unwrap();
+        let value = value.unwrap();
+        assert_eq!((key, head.value_bytes), (&expected_key[..], value.len()));
+        assert!(value.starts_with(head.bytes) && head.bytes.len() >= HEAD_BYTES.min(value.len()));
+        whole += usize::from(head.bytes.len() == LARGE_BYTES);
+        true
+    })?;
+    assert!(expected.next().is_none());
+    Ok(whole)
+}
+
+fn change_blob_file(by_hand: &ByHand, change: impl Fn(&mut [u8])) {
+    let version = by_hand.tree.version();
+    let path = &version.blob_files.values().next().unwrap().file.path;
+    let mut bytes = fs::read(path).unwrap();
+    change(&mut bytes);
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn the_head_of_a_large_value_is_in_its_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let by_hand = ByHand::open(directory.path(), &EngineOptions::default());
+    by_hand.engine.ingest(&mut run().into_iter()).unwrap();
+    change_blob_file(&by_hand, |bytes| bytes.fill(0));
+    assert_eq!(visit(&by_hand.engine, |_, _| false).unwrap(), 0);
+}
+
+#[test]
+fn of_a_value_that_an_earlier_release_wrote_only_the_start_is_read_unless_that_is_doubted() {
+    let directory = tempfile::tempdir().unwrap();
+    ingest_with_fjall(&open_with_fjall(directory.path()).unwrap().1, run());
+    let by_hand = ByHand::open(directory.path(), &EngineOptions::default());
+    assert_eq!(visit(&by_hand.engine, |_, _| true).unwrap(), 0);
+    assert_eq!(visit(&by_hand.engine, |_, _| false).unwrap(), VALUES / 2);
+
+    change_blob_file(&by_hand, |bytes| bytes[LARGE_BYTES / 2] ^= 1);
+    assert_eq!(visit(&by_hand.engine, |_, _| true).unwrap(), 0);
+    assert!(
+        visit(&by_hand.engine, |_, _| false)
+            .unwrap_err()
+            .is_damage()
+    );
+    change_blob_file(&by_hand, |bytes| bytes[..512].fill(0));
+    assert!(visit(&by_hand.engine, |_, _| true).unwrap_err().is_damage());
+}

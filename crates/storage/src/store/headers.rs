@@ -1,0 +1,130 @@
+//! Reads the headers of the engine's records, for [listings](super::listing).
+//!
+//! It reads no value that the engine stores apart. The pages of a long collection are one range of
+//! keys, so it reads the first of them and seeks past the others.
+//!
+//! **Invariant**: it passes over a key only behind a page of the same tree. The name of a tree has
+//! a timestamp and a node's ID, so no client chooses such a key by chance.
+
+use bytes::Bytes;
+use mds_types::database::client_name;
+use mds_types::{Collection, PartitionId, Record};
+
+use super::skips::RECORD_COST;
+use super::{StoreError, StoreReader};
+use crate::engine::Head;
+use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, behind_prefix, engine_key};
+use crate::stored;
+use crate::table::is_live_key;
+
+/// The key of a page, without the prefix of its database: that of its tree, and then its number.
+const TREE_NAME_BYTES: usize = 26;
+const PAGE_NUMBER_BYTES: usize = 8;
+
+/// What a seek costs, in bytes that could be read instead.
+const SEEK_COST: usize = 4 * 1024;
+
+/// A record of the engine.
+pub(super) struct Visited {
+    /// See [`Record::header`].
+    pub(super) header: Record,
+    /// The approximate cost of reading it, in bytes.
+    pub(super) cost: usize,
+    /// If it is a page, the smallest key after its tree. The visit goes on there.
+    pub(super) tree_end: Option<Bytes>,
+}
+
+fn tree_end(header: &Record) -> Option<Bytes> {
+    let is_in_tree = header.collection() == Some(Collection::Page)
+        && client_name(&header.key).len() == TREE_NAME_BYTES + PAGE_NUMBER_BYTES;
+    is_in_tree.then(|| behind_prefix(&header.key[..header.key.len() - PAGE_NUMBER_BYTES]))?
+}
+
+fn without_prefix(engine_key: &[u8]) -> &[u8] {
+    let key = engine_key.get(ENGINE_KEY_PREFIX_BYTES..);
+    key.unwrap_or_default()
+}
+
+/// Whether a head is that of a key which had not expired when it was written. Damage that would
+/// hide a key rarely passes this check.
+fn is_plausible(engine_key: &[u8], head: Head<'_>) -> bool {
+    let key = without_prefix(engine_key);
+    stored::header_in(key, head).is_ok_and(|header| {
+        let written_ms = header.version.hlc.physical_us() / 1_000;
+        header.key == key && is_live_key(&header) && header.is_visible_key(written_ms)
+    })
+}
+
+impl StoreReader {
+    /// Shows the records in a range of engine keys, until `visitor` returns false.
+    pub(super) fn visit_headers(
+        &self,
+        partition: PartitionId,
+        (from, to): (Bytes, &[u8]),
+        mut visitor: impl FnMut(Visited) -> bool,
+    ) -> Result<(), StoreError> {
+        let mut next = Some(from);
+        while let Some(from) = next.take().filter(|from| **from < *to) {
+            let mut failure = None;
+            let mut visit = |key: &[u8], head: Head<'_>| {
+                let key = without_prefix(key);
+                let header = match self.shared.check_decoded(key, stored::header_in(key, head)) {
+                    Ok(header) => header,
+                    Err(error) => {
+                        failure = Some(error);
+                        return false;
+                    }
+                };
+                let tree_end = tree_end(&header);
+                let seek =
+                    (tree_end.as_ref()).map(|it| engine_key(partition, Keyspace::Eventual, it));
+                let cost = RECORD_COST + head.bytes.len() + seek.as_ref().map_or(0, |_| SEEK_COST);
+                let goes_on = visitor(Visited {
+                    header,
+                    cost,
+                    tree_end,
+                });
+                next = seek.filter(|_| goes_on);
+                goes_on && next.is_none()
+            };
+            let engine = self.shared.readable_engine()?;
+            let visited = engine.visit_heads((&from, to), is_plausible, &mut visit);
+            self.shared.noting_damage(Some(partition), visited)?;
+            failure.map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mds_types::{Body, Epoch, Hlc, Version};
+
+    use super::*;
+
+    #[test]
+    fn an_unverified_head_that_would_hide_its_key_is_doubted() {
+        let page = Body::Collection(Collection::Page, Bytes::new());
+        for (key, expires_at_ms, body, expected) in [
+            ("k", None, Body::Value("v".into()), true),
+            ("k", Some(9_001), Body::Value("v".into()), true),
+            ("k", Some(1 << 10), Body::Value("v".into()), false),
+            ("j", None, Body::Value("v".into()), false),
+            ("k", None, page, false),
+        ] {
+            let record = Record {
+                key: key.into(),
+                version: Version {
+                    hlc: Hlc::from_physical_us(9_000_000),
+                    ..Version::default()
+                },
+                epoch: Epoch(1),
+                expires_at_ms,
+                body,
+            };
+            let mut stored = Vec::new();
+            record.encode(&mut stored);
+            assert_eq!(is_plausible(b"\0\0\0k", Head::of(&stored)), expected);
+        }
+    }
+}
