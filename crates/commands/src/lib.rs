@@ -75,6 +75,7 @@ use std::borrow::Cow;
 
 pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
 pub use btree::DecodedTrees;
+pub use btree::local::{LocalPages, LocalStore};
 pub use btree::pages::{
     FEW, MOVED_BYTES_MAX, OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page,
 };
@@ -107,7 +108,7 @@ pub use types::stream::replicated::client_stream_commands;
 pub use types::zset::load::{ZLOAD_MEMBERS, ZLOAD_SCORES};
 pub use types::zset::sort_key_of_score;
 pub use working_set::{
-    Audience, Found, NotListed, Published, Source, Stored, WorkingSet, check_flush,
+    Audience, Found, NotListed, PageSources, Published, Source, Stored, WorkingSet, check_flush,
 };
 
 /// Why a command is refused, as its client hears it.

@@ -13,6 +13,7 @@
 mod flush;
 mod indexing;
 mod loading;
+mod reading;
 mod sizes;
 
 use std::cell::RefCell;
@@ -29,6 +30,7 @@ use mds_types::{Body, Collection, Record, Version};
 
 use self::flush::BeforeFlush;
 pub use self::flush::check_flush;
+pub use self::reading::PageSources;
 use super::args::Args;
 use super::call::Call;
 use super::events::Teller;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use mds_access::User;
 use mds_cluster::state::Access;
+pub use mds_commands::LocalStore;
 use mds_types::NodeId;
 use mds_types::database::DatabaseCount;
 
@@ -279,8 +280,9 @@ pub trait UnencodedOutput: Send + fmt::Debug {
     fn next_piece(&mut self) -> Option<BytesMut>;
 }
 
-/// A computation that would hold up the data thread, for a worker thread.
-pub type Task = Box<dyn FnOnce() -> TaskResult + Send>;
+/// A computation that would hold up the data thread, for a worker thread. It gets the node's store,
+/// if that is open.
+pub type Task = Box<dyn FnOnce(Option<Arc<dyn LocalStore>>) -> TaskResult + Send>;
 
 /// The result of a [`Task`]. Its content is the front-end's own.
 pub type TaskResult = Box<dyn Any + Send>;

@@ -160,7 +160,8 @@ impl DataLoop {
             self.spawn(errand_task(self.clone(), number, errand, input_end));
         }
         for task in front.take_tasks() {
-            self.scripts.borrow_mut().run(Work::Front(task));
+            let store = self.store.borrow().as_ref().map(|it| it.local.clone());
+            self.scripts.borrow_mut().run(Work::Front(task, store));
         }
         for (conn, request) in front.take_rdb_requests() {
             self.send_rdb(conn, request);

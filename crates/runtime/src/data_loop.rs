@@ -22,7 +22,7 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
-use mds_node::front::{Dismissal, Frontend};
+use mds_node::front::{Dismissal, Frontend, LocalStore};
 use mds_node::handshake::HelloMaker;
 use mds_node::memory::Memory;
 use mds_node::store_io::StoreBatch;
@@ -51,7 +51,7 @@ use super::script_threads::{ScriptThreads, WorkDone};
 use super::socket::Socket;
 use super::stop::StopStep;
 use super::store_thread::DoneQueue;
-use super::{clock, peers, pipelines};
+use super::{clock, local_store, peers, pipelines};
 use crate::listener::{ClientPort, listener_task};
 use crate::throttle::{RequestThreads, recent_processor_time};
 
@@ -103,6 +103,7 @@ pub(super) struct AttachedStore {
 /// The store's ends in use, with the threads that read from it.
 pub(super) struct OpenStore {
     pub(super) reader: StoreReader,
+    pub(super) local: Arc<dyn LocalStore>,
     pub(super) batches: Sender<StoreBatch>,
     pub(super) marks: Sender<Hlc>,
     pub(super) reads: ReadThreads,
@@ -616,6 +617,7 @@ async fn attach_task(shared: Rc<DataLoop>, store: oneshot::Receiver<Opening>) {
         Ok(reads) => {
             core.on_store_open(store.ledger, &store.reader.acceptors(), store.hints_pending);
             *shared.store.borrow_mut() = Some(OpenStore {
+                local: local_store::of(store.reader.clone()),
                 reader: store.reader,
                 batches: store.batches,
                 marks: store.marks,

@@ -29,6 +29,7 @@ mod handle;
 mod introductions;
 mod io_threads;
 mod listener;
+mod local_store;
 mod mark_thread;
 mod outputs;
 mod peers;

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, SendError, Sender, channel};
 use std::time::Duration;
 
 use mds_node::api::MachineTime;
-use mds_node::front::{Frontend, Task, TaskResult};
+use mds_node::front::{Frontend, LocalStore, Task, TaskResult};
 use mds_node::{JobDone, Node, WorkerJob};
 use mds_storage::store::StoreReader;
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use super::clock;
 /// Commands that take too long for the data thread, or have to read the disk.
 pub(super) enum Work {
     Node(WorkerJob, Option<StoreReader>),
-    Front(Task),
+    Front(Task, Option<Arc<dyn LocalStore>>),
 }
 
 /// Threads that share a queue.
@@ -39,7 +39,7 @@ impl Work {
     fn run(self) -> WorkDone {
         match self {
             Work::Node(job, reader) => WorkDone::Node(job.run(clock::machine(), reader.as_ref())),
-            Work::Front(task) => WorkDone::Front(task()),
+            Work::Front(task, store) => WorkDone::Front(task(store)),
         }
     }
 }
@@ -97,7 +97,7 @@ impl ScriptThreads {
                 Some(database) => (Pool::Database(database), 1),
                 None => (Pool::Rounds, self.threads),
             },
-            Work::Front(_) => (Pool::Front, self.front_threads),
+            Work::Front(..) => (Pool::Front, self.front_threads),
         };
         let queue = self.queues.entry(pool);
         let queue = queue.or_insert_with(|| spawn(threads, &self.done));

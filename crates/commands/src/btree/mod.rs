@@ -34,6 +34,7 @@ mod early;
 mod entries;
 mod group;
 mod index;
+pub(crate) mod local;
 mod orphans;
 mod overflow;
 mod pack;

@@ -21,8 +21,10 @@ use rustc_hash::FxHashMap;
 
 use super::cache::{Locked, Page, PageCache};
 use super::index::Index;
+use super::local::LocalPages;
 use super::pages::PageName;
 use super::{DecodedTrees, Entry};
+use crate::PageSources;
 use crate::headroom::Headroom;
 
 /// Read-ahead: a scan requests this many pages at once, plus twice the number it has.
@@ -30,6 +32,10 @@ const AHEAD: usize = 4;
 
 /// A reader does not add longer pages to the cache. They hold a single element.
 const KEPT_PAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// A command that only reads adds longer ones too, such as those of a string, until it has read
+/// this much.
+const KEPT_WHOLE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The pages that commands can read, and the names of those that were missing.
 #[derive(Clone, Default)]
@@ -43,9 +49,17 @@ struct Pages {
     cache: Option<PageCache>,
     decoded_trees: Option<DecodedTrees>,
     lender: Option<Lender>,
-    /// The number of pages taken from these two, and its limit.
+    local: Option<LocalPages>,
+    /// The number of pages taken from these, and its limit.
     lent: usize,
     lent_max: usize,
+    /// Whether the cache gets the pages that were placed or are local.
+    keeps_read_pages: bool,
+    /// The size of the pages that were read, and its limit.
+    read_bytes: usize,
+    read_bytes_max: Option<usize>,
+    /// A local page has changed after its root was read, so the run is in vain.
+    is_overtaken: bool,
     there: HashMap<Bytes, Option<Bytes>>,
     /// The pages that were read.
     opened: FxHashMap<PageName, Arc<Page>>,
@@ -62,6 +76,10 @@ fn has_hash(page: &Page, hash: u64) -> bool {
     page.hash == hash || planted!(PageBelieved)
 }
 
+fn cached(cache: Option<&PageCache>, name: &PageName, hash: u64) -> Option<Arc<Page>> {
+    cache?.get(name).filter(|page| has_hash(page, hash))
+}
+
 /// The bytes and the index of a cached page, if it can be searched while the cache is locked.
 pub(super) fn searchable<E: Entry>(page: &Page, hash: u64) -> Option<(&Bytes, &Index)> {
     let index = page.index_of::<E>()?;
@@ -70,7 +88,7 @@ pub(super) fn searchable<E: Entry>(page: &Page, hash: u64) -> Option<(&Bytes, &I
 }
 
 impl Pages {
-    /// The cache, if it stands before a lender. The reader then fills it; otherwise its owner does.
+    /// The cache, if it stands before a lender. It then gets the pages that are searched or written.
     fn filled_cache(&self) -> Option<&PageCache> {
         self.lender.as_ref().and(self.cache.as_ref())
     }
@@ -81,17 +99,19 @@ impl Pages {
             return Some(page.clone());
         }
         let page = match self.there.get(&name[..]) {
-            _ if self.headroom.is_exhausted => None,
+            _ if self.is_stopped() => None,
             Some(page) => {
                 let page = page.clone().map(Page::of).filter(is_it);
                 self.is_torn |= page.is_none();
-                Some(page?)
+                let page = page?;
+                self.keep_read(name, &page);
+                Some(page)
             }
             None if self.lent >= self.lent_max => None,
             None => {
-                let cached = self.cache.as_ref().and_then(|cache| cache.get(&name));
                 let lend = || self.lender.as_ref()?(&name).map(Page::of).filter(is_it);
-                let lent = cached.filter(is_it).or_else(lend);
+                let lent = cached(self.cache.as_ref(), &name, hash).or_else(lend);
+                let lent = lent.or_else(|| self.read_local(name, hash));
                 self.lent += usize::from(lent.is_some());
                 lent
             }
@@ -101,8 +121,51 @@ impl Pages {
             return None;
         };
         self.headroom.spend(page.bytes.len());
+        self.read_bytes += page.bytes.len();
+        if let Some(local) = &mut self.local {
+            local.note_used(&page.bytes);
+        }
         self.opened.insert(name, page.clone());
         Some(page)
+    }
+
+    /// Whether the result of the run will be discarded, whatever else it reads.
+    fn is_stopped(&self) -> bool {
+        self.headroom.is_exhausted
+            || self.is_overtaken
+            || self.read_bytes_max.is_some_and(|max| self.read_bytes > max)
+    }
+
+    fn read_local(&mut self, name: PageName, hash: u64) -> Option<Arc<Page>> {
+        let has = |(name, hash): &(PageName, u64)| {
+            self.opened.contains_key(name)
+                || self.there.contains_key(&name[..])
+                || cached(self.cache.as_ref(), name, *hash).is_some()
+        };
+        // If a page is missing already, the run is repeated in any case.
+        let may_wait = self.missing.is_empty();
+        let found = self.local.as_mut()?.read((name, hash), may_wait, has)?;
+        let page = found.bytes.map(Page::of);
+        let Some(page) = page.filter(|page| has_hash(page, hash)) else {
+            self.is_overtaken |= found.is_newer;
+            return None;
+        };
+        Some(self.keep_read(name, &page).unwrap_or(page))
+    }
+
+    /// Adds a copy of a page to the cache if it belongs there, and returns that copy.
+    fn keep_read(&self, name: PageName, page: &Page) -> Option<Arc<Page>> {
+        let cache = self.cache.as_ref().filter(|_| self.keeps_read_pages)?;
+        if page.bytes.len() > KEPT_PAGE_BYTES_MAX && self.read_bytes >= KEPT_WHOLE_BYTES_MAX {
+            return None;
+        }
+        let known = cache.get(&name).filter(|known| known.hash == page.hash);
+        Some(known.unwrap_or_else(|| {
+            let (hash, bytes, index) = (page.hash, Bytes::copy_from_slice(&page.bytes), None);
+            let copy = Arc::new(Page { hash, bytes, index });
+            cache.insert(name, copy.clone());
+            copy
+        }))
     }
 
     /// Gives a page its index, here and in the cache. None if the page is damaged.
@@ -137,6 +200,17 @@ impl PageReader {
     pub(crate) fn set_cache(&self, cache: &PageCache, pages_max: usize) {
         let pages = &mut *self.0.borrow_mut();
         (pages.cache, pages.lent_max) = (Some(cache.clone()), pages_max);
+    }
+
+    pub(crate) fn set_sources(&self, sources: PageSources) {
+        let pages = &mut *self.0.borrow_mut();
+        (pages.cache, pages.local) = (sources.cache, sources.local);
+        (pages.lent_max, pages.read_bytes_max) = (sources.pages_max, Some(sources.bytes_max));
+        pages.keeps_read_pages = true;
+    }
+
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.0.borrow().read_bytes
     }
 
     pub(crate) fn set_decoded_trees(&self, trees: Option<DecodedTrees>) {
@@ -270,8 +344,7 @@ impl PageReader {
 
     /// The page with this name and hash, if the cache has it. It does not count as lent.
     pub(super) fn cached(&self, name: &PageName, hash: u64) -> Option<Arc<Page>> {
-        let page = self.0.borrow().cache.as_ref()?.get(name)?;
-        has_hash(&page, hash).then_some(page)
+        cached(self.0.borrow().cache.as_ref(), name, hash)
     }
 
     /// Caches a page that is being written, with an index if it is likely to be searched.
@@ -310,7 +383,7 @@ impl PageReader {
     pub(crate) fn waits(&self) -> bool {
         let pages = self.0.borrow();
         pages.missing.len() >= AHEAD + 2 * (pages.there.len() + pages.lent)
-            || pages.headroom.is_exhausted && !pages.missing.is_empty()
+            || pages.is_stopped() && !pages.missing.is_empty()
     }
 
     pub(crate) fn missing(&self) -> Vec<Bytes> {
@@ -322,7 +395,8 @@ impl PageReader {
     }
 
     pub(crate) fn is_torn(&self) -> bool {
-        self.0.borrow().is_torn
+        let pages = self.0.borrow();
+        pages.is_torn || pages.is_overtaken
     }
 }
 

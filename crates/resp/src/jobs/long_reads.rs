@@ -5,12 +5,13 @@
 //!
 //! **Invariants**
 //!
-//! 1. A read of more than [`INLINE_BYTES_MAX`] is evaluated on a worker thread. So is every read
-//!    once the evaluations of a turn have taken [`INLINE_NS_MAX`].
-//! 2. At most [`LONG_READS_MAX`] reads collect many pages at a time. The others wait in their
-//!    order, and hold only their first pages.
+//! 1. A long read is evaluated on a worker thread, and so is one of more than [`INLINE_BYTES_MAX`].
+//!    So is every read once the evaluations of a turn have taken [`INLINE_NS_MAX`].
+//! 2. At most [`LONG_READS_MAX`] long reads run at a time. The others wait in their order, and hold
+//!    only their first pages.
+//! 3. What is remembered of earlier reads decides only where a read begins.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use mds_node::api::{Now, Op, Submit};
 use mds_node::front::{Task, TaskResult};
@@ -23,6 +24,17 @@ const INLINE_BYTES_MAX: usize = 256 * 1024;
 const INLINE_NS_MAX: u64 = 10_000_000;
 pub(crate) const LONG_READS_MAX: usize = 4;
 
+/// So many long reads are remembered. Beyond them, all are forgotten.
+const REMEMBERED_MAX: usize = 4_096;
+
+/// Where a read stands after [`LongReads::advance`].
+pub(crate) enum Step {
+    /// It has its reply, or wants further records.
+    GoesOn,
+    OnWorker,
+    WaitsForTurn,
+}
+
 /// The reads that wait for a worker thread, or for each other.
 #[derive(Debug, Default)]
 pub(crate) struct LongReads {
@@ -32,46 +44,92 @@ pub(crate) struct LongReads {
     inline_ns: u64,
     /// For the worker threads, each with its job.
     evaluations: Vec<(Key, Snapshot)>,
-    /// The jobs that may read many pages.
+    /// The long reads that may run.
     admitted: Vec<Key>,
-    /// Those that wait for that, with their next requests.
-    waiting: VecDeque<(Key, Vec<(u32, Op)>)>,
+    /// Those that wait for that.
+    waiting: VecDeque<Key>,
+    /// The fingerprints of the commands that were long when they last ran. They do not begin on the
+    /// data thread again.
+    remembered: BTreeSet<u64>,
 }
 
 impl LongReads {
-    /// Evaluates the read of a job. `None`: a worker thread does.
-    pub(crate) fn evaluate(&mut self, job: Key, snapshot: &Snapshot) -> Option<Evaluated> {
+    /// Evaluates the read of a job as often as that is due.
+    pub(crate) fn advance(
+        &mut self,
+        job: Key,
+        snapshot: &mut Snapshot,
+        wanted: &mut Vec<(u32, Op)>,
+    ) -> Step {
+        while snapshot.is_evaluation_due() {
+            snapshot.is_long = snapshot.is_long
+                || !self.remembered.is_empty() && self.remembered.contains(&snapshot.fingerprint());
+            if snapshot.is_long && !self.admit(job) {
+                return Step::WaitsForTurn;
+            }
+            snapshot.take_evaluation();
+            match self.evaluate(job, snapshot) {
+                Some(evaluated) => self.on_evaluated(snapshot, evaluated, wanted),
+                None => return Step::OnWorker,
+            }
+        }
+        Step::GoesOn
+    }
+
+    /// `None`: a worker thread evaluates it.
+    fn evaluate(&mut self, job: Key, snapshot: &Snapshot) -> Option<Evaluated> {
         let Some(clock) = self.clock else {
-            return Some(snapshot.evaluate());
+            return Some(snapshot.evaluate(None));
         };
-        if snapshot.bytes > INLINE_BYTES_MAX || self.inline_ns >= INLINE_NS_MAX {
+        if snapshot.is_long || snapshot.bytes > INLINE_BYTES_MAX || self.inline_ns >= INLINE_NS_MAX
+        {
             self.evaluations.push((job, snapshot.clone()));
             return None;
         }
         let started_ns = clock();
-        let evaluated = snapshot.evaluate();
+        let evaluated = snapshot.evaluate(None);
         self.inline_ns += clock().saturating_sub(started_ns);
         Some(evaluated)
+    }
+
+    fn on_evaluated(
+        &mut self,
+        snapshot: &mut Snapshot,
+        evaluated: Evaluated,
+        wanted: &mut Vec<(u32, Op)>,
+    ) {
+        if let Evaluated::Reply { was_long, .. } = evaluated
+            && snapshot.is_long
+        {
+            if self.remembered.len() >= REMEMBERED_MAX {
+                self.remembered.clear();
+            }
+            match was_long {
+                true => self.remembered.insert(snapshot.fingerprint()),
+                false => self.remembered.remove(&snapshot.fingerprint()),
+            };
+        }
+        snapshot.on_evaluated(evaluated, wanted);
     }
 
     /// Ends a turn, and returns its work for the worker threads.
     pub(crate) fn take_tasks(&mut self) -> Vec<Task> {
         self.inline_ns = 0;
         let task = |(job, snapshot): (Key, Snapshot)| -> Task {
-            Box::new(move || Box::new((job, snapshot.evaluate())))
+            Box::new(move |store| Box::new((job, snapshot.evaluate(store))))
         };
         self.evaluations.drain(..).map(task).collect()
     }
 
-    /// Whether a job may read many pages now. If not, its requests are kept for later.
-    pub(crate) fn admit(&mut self, job: Key, wanted: &mut Vec<(u32, Op)>) -> bool {
+    /// Whether a long read may run now. If not, it waits for its turn.
+    fn admit(&mut self, job: Key) -> bool {
         if self.admitted.contains(&job) {
             return true;
         }
         let has_room = self.admitted.len() < LONG_READS_MAX && self.waiting.is_empty();
         match has_room {
             true => self.admitted.push(job),
-            false => self.waiting.push_back((job, std::mem::take(wanted))),
+            false => self.waiting.push_back(job),
         }
         has_room
     }
@@ -86,10 +144,11 @@ impl RespFront {
     /// Continues the reads whose turn has come.
     pub(crate) fn resume_long_reads(&mut self, now: Now, core: &mut dyn Submit) {
         while self.long_reads.admitted.len() < LONG_READS_MAX
-            && let Some((job, wanted)) = self.long_reads.waiting.pop_front()
+            && let Some(job) = self.long_reads.waiting.pop_front()
         {
             if self.jobs.get(job).is_some() {
                 self.long_reads.admitted.push(job);
+                let wanted = std::mem::take(&mut self.wanted);
                 self.advance_job(now, job, wanted, core);
             }
         }
@@ -106,7 +165,7 @@ impl RespFront {
         running.in_flight -= 1;
         let (conn, mut wanted) = (running.conn, std::mem::take(&mut self.wanted));
         if let Some(snapshot) = running.job.snapshot() {
-            snapshot.on_evaluated(evaluated, &mut wanted);
+            (self.long_reads).on_evaluated(snapshot, evaluated, &mut wanted);
         }
         self.shared.memory.count_collected(running);
         self.advance_job(now, job, wanted, core);

@@ -8,6 +8,7 @@ use mds_exec::{Question, Trace};
 use mds_node::api::{Now, Op, Submit};
 use mds_node::wire::FrontRequestKind;
 
+use super::long_reads::Step;
 use super::{Job, QueryHost};
 use crate::codec::Command;
 use crate::commands::{self, Call};
@@ -51,7 +52,7 @@ impl RunningJob {
     pub(crate) fn new(conn: Key, slot: u64, space: Space, mut job: Job, core: &dyn Submit) -> Self {
         if let Job::Snapshot(snapshot) = &mut job {
             snapshot.pages = core.pages().cloned();
-            snapshot.is_in_database = space.database().is_some();
+            snapshot.database = space.database();
         }
         RunningJob {
             conn,
@@ -164,14 +165,10 @@ impl RespFront {
             }
             let conn = self.conns.get(running.conn).filter(|conn| !conn.is_cut);
             if let Some(snapshot) = running.job.snapshot().filter(|_| conn.is_some()) {
-                while snapshot.take_evaluation() {
-                    match self.long_reads.evaluate(key, snapshot) {
-                        Some(evaluated) => snapshot.on_evaluated(evaluated, &mut wanted),
-                        None => running.in_flight += 1,
-                    }
-                }
-                if snapshot.has_many_pages() && !self.long_reads.admit(key, &mut wanted) {
-                    break;
+                match self.long_reads.advance(key, snapshot, &mut wanted) {
+                    Step::GoesOn => {}
+                    Step::OnWorker => running.in_flight += 1,
+                    Step::WaitsForTurn => break,
                 }
             }
             // A blocked command needs its permissions for each attempt.

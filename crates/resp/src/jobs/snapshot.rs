@@ -11,9 +11,18 @@
 //! what leads to a page knows its hash. One that does not belong to what was read of its collection
 //! is of another moment, or that replica has missed something: then all begins anew, and from now
 //! on R replicas are asked.
+//!
+//! A read that needs many pages is **long**. It takes them from the cache and from this node's store
+//! while it [runs](super::long_reads), and asks the replicas only for those that neither has.
+
+use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Found, Handler, PageCache, Reply, WorkingSet, is_page};
+use foldhash::quality::FixedState;
+use mds_commands::{
+    Found, Handler, LocalPages, LocalStore, PageCache, PageSources, Reply, WorkingSet, is_page,
+};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
@@ -32,14 +41,24 @@ pub const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Rounds of reads, at most, before a vote is held.
 const ROUNDS_MAX: usize = 6;
 
-/// A command that reads no more pages than these leaves them in the cache, and joins the votes of
-/// writes that overtake it twice.
+/// A read is long if it asks for more pages than these. A short one joins the votes of writes that
+/// overtake it twice.
 const FEW_PAGES: usize = 64;
+
+/// A short read may take [`FEW_PAGES`] from the cache, and one more for each of up to so many
+/// arguments: a lookup uses only one entry of its leaf.
+const LOOKUPS_MAX: usize = 512;
 
 /// The result of running a command on what it has read so far.
 #[derive(Debug)]
 pub(crate) enum Evaluated {
-    Reply(Reply),
+    Reply {
+        said: Reply,
+        /// It has used more pages than a short read may.
+        was_long: bool,
+    },
+    /// It has to run as a long read.
+    Long,
     /// It needs further keys or pages, or a page is of another moment.
     Incomplete {
         missing: Vec<Bytes>,
@@ -47,6 +66,8 @@ pub(crate) enum Evaluated {
     },
     /// A script has used up its allowance.
     TooLong,
+    /// Its values and pages exceed their limit.
+    TooLarge,
     OutOfMemory,
 }
 
@@ -69,7 +90,8 @@ pub(crate) struct Snapshot {
     running: usize,
     /// Of what this round has read.
     pub(crate) bytes: usize,
-    pub(crate) is_in_database: bool,
+    pub(crate) database: Option<u8>,
+    pub(super) is_long: bool,
     pub(super) seed: u64,
     /// The sequencer runs the command once the reads in flight have ended.
     needs_sequencer: bool,
@@ -84,6 +106,13 @@ pub(crate) struct Snapshot {
     /// Pages that need not be read.
     pub(crate) pages: Option<PageCache>,
     answer: Option<Reply>,
+}
+
+fn bytes_of(body: &Body) -> usize {
+    match body {
+        Body::Value(bytes) | Body::Collection(_, bytes) => bytes.len(),
+        Body::Tombstone => 0,
+    }
 }
 
 impl Snapshot {
@@ -108,7 +137,8 @@ impl Snapshot {
             next: 0,
             running: 0,
             bytes: 0,
-            is_in_database: false,
+            database: None,
+            is_long: false,
             seed: 0,
             needs_sequencer: false,
             now: Now::default(),
@@ -156,7 +186,7 @@ impl Snapshot {
     /// Begins with the record that the previous command on the same key was answered from, if any.
     pub(crate) fn follow(&mut self, previous: &Snapshot) {
         self.pages = previous.pages.clone();
-        (self.next, self.is_in_database) = (0, previous.is_in_database);
+        (self.next, self.database) = (0, previous.database);
         if previous.is_answered_from_read {
             self.found[0] = previous.found[0].clone();
             (self.versions[0], self.next) = (previous.versions[0], 1);
@@ -186,10 +216,16 @@ impl Snapshot {
     }
 
     fn bytes_max(&self) -> usize {
-        match self.is_in_database {
-            true => COMMAND_BYTES_MAX,
-            false => COMBINED_BYTES_MAX,
+        match self.database {
+            Some(_) => COMMAND_BYTES_MAX,
+            None => COMBINED_BYTES_MAX,
         }
+    }
+
+    fn fail_as_too_large(&mut self) {
+        let limit = self.bytes_max();
+        let text = format!("ERR the values of these keys are longer than {limit} bytes together");
+        self.fail(Reply::Error(text.into()));
     }
 
     fn end_round(&mut self, wanted: &mut Vec<(u32, Op)>) {
@@ -204,28 +240,41 @@ impl Snapshot {
         }
     }
 
+    /// Whether it has read one moment, and has to be evaluated.
+    pub(super) fn is_evaluation_due(&self) -> bool {
+        self.is_evaluation_due
+    }
+
     /// Whether it has read one moment since the last call. It then waits for the result of
     /// [`Snapshot::evaluate`].
     pub(crate) fn take_evaluation(&mut self) -> bool {
         std::mem::take(&mut self.is_evaluation_due)
     }
 
-    /// Whether it reads a large part of a long collection.
-    pub(crate) fn has_many_pages(&self) -> bool {
-        self.keys.len() - self.named > FEW_PAGES
+    /// A hash of its command and its database.
+    pub(super) fn fingerprint(&self) -> u64 {
+        FixedState::default().hash_one((self.database, self.program.words()))
     }
 
-    /// Runs the command on what was read, on any thread.
-    pub(crate) fn evaluate(&self) -> Evaluated {
+    /// Runs the command on what was read, on any thread. Only a worker thread has the store.
+    pub(crate) fn evaluate(&self, store: Option<Arc<dyn LocalStore>>) -> Evaluated {
         let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, self.seed);
         db.set_assembled_bytes_max(self.bytes_max());
         for (key, found) in self.keys.iter().zip(&self.found) {
             db.place(key.clone(), found.clone());
         }
-        if let Some(pages) = &self.pages {
-            db.lend_from(FEW_PAGES, pages);
-            db.limit_memory(pages);
-        }
+        let roots = self.versions[..self.named].iter().max().copied().flatten();
+        let values = self.found.iter().take(self.named).flatten();
+        let value_bytes: usize = values.map(|found| bytes_of(&found.body)).sum();
+        let page_bytes_max = self.bytes_max().saturating_sub(value_bytes);
+        let lent_max = FEW_PAGES + self.program.words().len().min(LOOKUPS_MAX);
+        let store = store.filter(|_| self.is_long);
+        db.read_pages_from(PageSources {
+            cache: self.pages.clone(),
+            local: store.map(|store| LocalPages::new(store, self.database, roots)),
+            pages_max: if self.is_long { usize::MAX } else { lent_max },
+            bytes_max: page_bytes_max,
+        });
         let Some(said) = self.program.run_within(&mut db, &mut { Allowance::BRIEF }) else {
             return Evaluated::TooLong;
         };
@@ -235,9 +284,19 @@ impl Snapshot {
         if db.is_out_of_memory() {
             return Evaluated::OutOfMemory;
         }
+        if db.page_bytes_read() > page_bytes_max {
+            return Evaluated::TooLarge;
+        }
         db.settle();
+        let (placed, lent) = (self.keys.len() - self.named, db.pages_lent());
+        let missing_pages = db.missing().iter().filter(|key| is_page(key)).count();
+        let needs_many = lent >= lent_max || placed + missing_pages > FEW_PAGES;
         match (db.missing(), db.is_torn()) {
-            ([], false) => Evaluated::Reply(said),
+            ([], false) => Evaluated::Reply {
+                said,
+                was_long: placed + lent > lent_max,
+            },
+            (_, false) if needs_many && !self.is_long => Evaluated::Long,
             (missing, is_torn) => Evaluated::Incomplete {
                 missing: missing.to_vec(),
                 is_torn,
@@ -247,10 +306,15 @@ impl Snapshot {
 
     pub(crate) fn on_evaluated(&mut self, evaluated: Evaluated, wanted: &mut Vec<(u32, Op)>) {
         let (missing, is_torn) = match evaluated {
-            Evaluated::Reply(said) => {
+            Evaluated::Reply { said, .. } => {
                 (self.answer, self.is_answered_from_read) = (Some(said), true);
-                return self.keep_pages();
+                return;
             }
+            Evaluated::Long => {
+                (self.is_long, self.is_evaluation_due) = (true, true);
+                return;
+            }
+            Evaluated::TooLarge => return self.fail_as_too_large(),
             Evaluated::TooLong => return self.vote(wanted),
             Evaluated::OutOfMemory => return self.fail(out_of_memory()),
             Evaluated::Incomplete { missing, is_torn } => (missing, is_torn),
@@ -263,7 +327,7 @@ impl Snapshot {
         }
         let (named, pages) = self.versions.split_at(self.named);
         let is_overtaken = is_torn && pages.iter().max() > named.iter().max();
-        if is_overtaken && pages.len() <= FEW_PAGES && self.rounds > 0 {
+        if is_overtaken && !self.is_long && self.rounds > 0 {
             return self.vote(wanted);
         }
         // It has looked at others too.
@@ -291,18 +355,6 @@ impl Snapshot {
     fn fail(&mut self, error: Reply) {
         self.answer.get_or_insert(error);
         (self.found, self.bytes) = (Vec::new(), 0);
-    }
-
-    fn keep_pages(&self) {
-        let read = self.keys.iter().zip(&self.found).skip(self.named);
-        let Some(cache) = self.pages.as_ref().filter(|_| read.len() <= FEW_PAGES) else {
-            return;
-        };
-        for (name, found) in read {
-            if let Some(Body::Collection(_, page)) = found.as_ref().map(|found| &found.body) {
-                cache.put(name, Some(page));
-            }
-        }
     }
 
     fn vote(&mut self, wanted: &mut Vec<(u32, Op)>) {
@@ -342,11 +394,7 @@ impl Snapshot {
                 }
                 self.bytes += bytes;
                 if self.bytes > self.bytes_max() {
-                    let text = format!(
-                        "ERR the values of these keys are longer than {} bytes together",
-                        self.bytes_max()
-                    );
-                    return self.fail(Reply::Error(text.into()));
+                    return self.fail_as_too_large();
                 }
                 self.found[part] = value.map(|value| Found {
                     body: body_of(collection, value),
@@ -356,7 +404,7 @@ impl Snapshot {
             }
             // One of many reads may meet a busy replica. The sequencer waits for it instead.
             Err(RequestError::Unavailable { .. } | RequestError::TimedOut { .. })
-                if self.is_in_database && self.has_many_pages() && !self.is_voted =>
+                if self.database.is_some() && self.is_long && !self.is_voted =>
             {
                 (self.needs_sequencer, self.next) = (true, self.keys.len());
             }
@@ -390,7 +438,7 @@ mod tests {
         let mut job = Snapshot::new(vec!["k".into()], Program::builtin(words("GET k")));
         let page = |number| Bytes::from(format!("\0p{{{number:031}"));
         let (missing, is_torn, mut wanted) = ((0..800).map(page).collect(), false, Vec::new());
-        (job.next, job.is_in_database) = (1, true);
+        (job.next, job.database, job.is_long) = (1, Some(0), true);
         job.on_evaluated(Evaluated::Incomplete { missing, is_torn }, &mut wanted);
         (job, wanted)
     }
@@ -477,13 +525,13 @@ mod tests {
             };
             job.on_done(part, Ok(read), &mut wanted);
             if job.take_evaluation() {
-                job.on_evaluated(job.evaluate(), &mut wanted);
+                job.on_evaluated(job.evaluate(None), &mut wanted);
             }
         }
         assert!(asked_of_one > 5 && asked_of_more > 5);
         // Whoever comes next reads the collection's record alone.
         next.found[0] = job.found[0].clone();
-        next.on_evaluated(next.evaluate(), &mut wanted);
+        next.on_evaluated(next.evaluate(None), &mut wanted);
         assert_eq!(next.answer, job.answer);
         let said = job.answer.map(|answer| format!("{answer:?}")).unwrap();
         assert!(

@@ -40,6 +40,7 @@ pub(super) struct FakeCore {
     pub(super) failures: VecDeque<RequestError>,
     pub(super) value_bytes_max: usize,
     pub(super) window: Load,
+    pub(super) pages: Option<mds_commands::PageCache>,
     pub(super) latency_target_ns: Option<u64>,
     /// The messages that the links still have room for.
     pub(super) messages_allowed: usize,
@@ -159,6 +160,7 @@ impl FakeCore {
             log: Vec::new(),
             failures: VecDeque::new(),
             value_bytes_max: usize::MAX,
+            pages: None,
             window: Load::MAX,
             latency_target_ns: None,
             messages_allowed: usize::MAX,
@@ -404,6 +406,10 @@ impl Submit for FakeCore {
 
     fn is_leaving(&self) -> bool {
         self.is_leaving
+    }
+
+    fn pages(&self) -> Option<&mds_commands::PageCache> {
+        self.pages.as_ref()
     }
 
     fn value_bytes_max(&self) -> usize {

@@ -59,7 +59,8 @@ impl Client {
         let tasks = self.front.take_tasks();
         let count = tasks.len();
         for task in tasks {
-            self.front.on_task_done(self.now, task(), &mut self.core);
+            self.front
+                .on_task_done(self.now, task(None), &mut self.core);
         }
         count
     }

@@ -10,6 +10,7 @@ mod failover;
 mod fake;
 mod joins;
 mod load;
+mod long_reads;
 mod memory;
 mod one_server;
 mod one_slot;
