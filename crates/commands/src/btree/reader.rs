@@ -88,7 +88,7 @@ pub(super) fn searchable<E: Entry>(page: &Page, hash: u64) -> Option<(&Bytes, &I
 }
 
 impl Pages {
-    /// The cache, if it stands before a lender. It then gets the pages that are searched or written.
+    /// The cache, if it stands before a lender. It then gets the searched and written pages.
     fn filled_cache(&self) -> Option<&PageCache> {
         self.lender.as_ref().and(self.cache.as_ref())
     }

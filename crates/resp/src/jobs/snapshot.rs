@@ -12,7 +12,7 @@
 //! is of another moment, or that replica has missed something: then all begins anew, and from now
 //! on R replicas are asked.
 //!
-//! A read that needs many pages is **long**. It takes them from the cache and from this node's store
+//! A read that needs many pages is **long**. It takes them from the cache and this node's store
 //! while it [runs](super::long_reads), and asks the replicas only for those that neither has.
 
 use std::hash::BuildHasher;

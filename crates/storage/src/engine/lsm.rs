@@ -79,8 +79,8 @@ pub(super) use self::versions::is_created;
 use super::kind::EngineOptions;
 use super::mark::MarkFile;
 use super::{
-    Backlog, Compaction, Engine, EngineError, FileId, HeadCheck, HeadVisitor, KeyRange, Mark,
-    ReadLimits, Recode, RunItem, RunOrder, Scrubbing, Snapshot, Trust, Visitor,
+    Backlog, Compaction, Engine, EngineError, FileId, HeadVisitor, KeyRange, Mark, ReadLimits,
+    Recode, RunItem, RunOrder, Scrubbing, Snapshot, Trust, Visitor,
 };
 use crate::pace::Pace;
 
@@ -272,10 +272,9 @@ impl Engine for LsmEngine {
     fn visit_heads(
         &self,
         range: (&[u8], &[u8]),
-        is_plausible: HeadCheck,
         visitor: HeadVisitor<'_>,
     ) -> Result<(), EngineError> {
-        self.call(|open| heads::visit(&open.tree, range, is_plausible, visitor))
+        self.call(|open| heads::visit(&open.tree, range, visitor))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {

@@ -109,9 +109,6 @@ impl Head<'_> {
 /// Is shown a key and the head of its value, and returns whether it wants the next pair.
 pub type HeadVisitor<'a> = &'a mut dyn FnMut(&[u8], Head<'_>) -> bool;
 
-/// Whether the head of this key's value may be used although no checksum has covered it.
-pub type HeadCheck = fn(&[u8], Head<'_>) -> bool;
-
 /// Why an engine failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
@@ -268,11 +265,10 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// As [`Engine::visit`], for the heads of the values. An engine that stores large values apart
-    /// does not read the rest of them, unless a head is unverified and not plausible.
+    /// avoids reading them.
     fn visit_heads(
         &self,
         (from, to): (&[u8], &[u8]),
-        _is_plausible: HeadCheck,
         visitor: HeadVisitor<'_>,
     ) -> Result<(), EngineError> {
         let visitor = &mut |key: &[u8], value: Bytes| visitor(key, Head::of(&value));

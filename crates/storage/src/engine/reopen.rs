@@ -31,8 +31,8 @@ use mds_disk::Shortage;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::{
-    Backlog, Compaction, Engine, EngineError, FileId, HeadCheck, HeadVisitor, KeyRange, Mark,
-    Recode, RunItem, Scrubbing, Snapshot, Trust, Visitor,
+    Backlog, Compaction, Engine, EngineError, FileId, HeadVisitor, KeyRange, Mark, Recode, RunItem,
+    Scrubbing, Snapshot, Trust, Visitor,
 };
 use crate::pace::Pace;
 
@@ -273,10 +273,9 @@ impl Engine for ReopeningEngine {
     fn visit_heads(
         &self,
         range: (&[u8], &[u8]),
-        is_plausible: HeadCheck,
         visitor: HeadVisitor<'_>,
     ) -> Result<(), EngineError> {
-        self.call(|engine| engine.visit_heads(range, is_plausible, visitor))
+        self.call(|engine| engine.visit_heads(range, visitor))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {

@@ -1,6 +1,6 @@
 //! Reads the headers of the engine's records, for [listings](super::listing).
 //!
-//! It reads no value that the engine stores apart. The pages of a long collection are one range of
+//! It asks the engine only for the heads of values. The pages of a long collection are one range of
 //! keys, so it reads the first of them and seeks past the others.
 //!
 //! **Invariant**: it passes over a key only behind a page of the same tree. The name of a tree has
@@ -15,7 +15,6 @@ use super::{StoreError, StoreReader};
 use crate::engine::Head;
 use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, behind_prefix, engine_key};
 use crate::stored;
-use crate::table::is_live_key;
 
 /// The key of a page, without the prefix of its database: that of its tree, and then its number.
 const TREE_NAME_BYTES: usize = 26;
@@ -43,16 +42,6 @@ fn tree_end(header: &Record) -> Option<Bytes> {
 fn without_prefix(engine_key: &[u8]) -> &[u8] {
     let key = engine_key.get(ENGINE_KEY_PREFIX_BYTES..);
     key.unwrap_or_default()
-}
-
-/// Whether a head is that of a key which had not expired when it was written. Damage that would
-/// hide a key rarely passes this check.
-fn is_plausible(engine_key: &[u8], head: Head<'_>) -> bool {
-    let key = without_prefix(engine_key);
-    stored::header_in(key, head).is_ok_and(|header| {
-        let written_ms = header.version.hlc.physical_us() / 1_000;
-        header.key == key && is_live_key(&header) && header.is_visible_key(written_ms)
-    })
 }
 
 impl StoreReader {
@@ -88,43 +77,10 @@ impl StoreReader {
                 goes_on && next.is_none()
             };
             let engine = self.shared.readable_engine()?;
-            let visited = engine.visit_heads((&from, to), is_plausible, &mut visit);
+            let visited = engine.visit_heads((&from, to), &mut visit);
             self.shared.noting_damage(Some(partition), visited)?;
             failure.map_or(Ok(()), Err)?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use mds_types::{Body, Epoch, Hlc, Version};
-
-    use super::*;
-
-    #[test]
-    fn an_unverified_head_that_would_hide_its_key_is_doubted() {
-        let page = Body::Collection(Collection::Page, Bytes::new());
-        for (key, expires_at_ms, body, expected) in [
-            ("k", None, Body::Value("v".into()), true),
-            ("k", Some(9_001), Body::Value("v".into()), true),
-            ("k", Some(1 << 10), Body::Value("v".into()), false),
-            ("j", None, Body::Value("v".into()), false),
-            ("k", None, page, false),
-        ] {
-            let record = Record {
-                key: key.into(),
-                version: Version {
-                    hlc: Hlc::from_physical_us(9_000_000),
-                    ..Version::default()
-                },
-                epoch: Epoch(1),
-                expires_at_ms,
-                body,
-            };
-            let mut stored = Vec::new();
-            record.encode(&mut stored);
-            assert_eq!(is_plausible(b"\0\0\0k", Head::of(&stored)), expected);
-        }
     }
 }

@@ -37,7 +37,7 @@ pub(super) const BLOB_HEADER_BYTES: usize = 4 + 16 + 8 + 2 + 4 + 4;
 const NUMBERS: usize = 4;
 
 /// The place of a value in a blob file.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct BlobRef {
     pub(super) file: u64,
     offset: u64,
@@ -147,23 +147,6 @@ impl BlobFile {
         let length = key.len() + place.bytes as usize;
         let pair = read_at(&file, place.offset, &mut header, length, wait)?;
         self.verified(&header, pair, key, place)
-    }
-
-    /// Reads up to so many of the first bytes of a key's value, which cannot be verified. `None` if
-    /// the place has another key or length.
-    pub(super) fn read_start(
-        &self,
-        key: &[u8],
-        place: BlobRef,
-        bytes_max: usize,
-    ) -> Result<Option<Bytes>, EngineError> {
-        let file = self.descriptor(Wait::Yes)?;
-        let mut header = [0; BLOB_HEADER_BYTES];
-        let length = key.len() + bytes_max.min(place.bytes as usize);
-        let pair = read_at(&file, place.offset, &mut header, length, Wait::Yes)?;
-        let lengths = Header::decode(&header).map(|it| (it.key_bytes.into(), it.value_bytes));
-        let is_it = lengths == Some((key.len(), place.bytes)) && pair.starts_with(key);
-        Ok(is_it.then(|| Bytes::from_owner(pair).slice(key.len()..)))
     }
 
     /// As [`BlobFile::read`], from content that begins at the value's place.

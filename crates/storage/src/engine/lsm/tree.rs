@@ -19,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::confirmed::Confirmed;
 use super::data_file::{DataFile, Folder, blob_file_id};
+use super::heads::HeadCache;
 use super::health::Health;
 use super::lookup::View;
 use super::output::Output;
@@ -40,6 +41,7 @@ pub(super) struct Tree {
     pub(super) samples: SideFiles,
     pub(super) write_behind: WriteBehind,
     pub(super) snapshots: Mutex<Snapshots>,
+    pub(super) heads: Mutex<HeadCache>,
     view: RwLock<Arc<View>>,
     /// It is locked during a commit.
     next_seqno: Mutex<SeqNo>,
@@ -81,6 +83,7 @@ impl Tree {
             view: RwLock::new(Arc::new(View::unpinned(Arc::new(version), &folder))),
             folder,
             snapshots: Mutex::default(),
+            heads: Mutex::new(HeadCache::beside_cache_of(options.cache_bytes)),
             replaced: Mutex::default(),
         };
         tree.remove_unlisted()?;

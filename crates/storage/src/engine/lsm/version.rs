@@ -187,12 +187,8 @@ impl Version {
         place: BlobRef,
         wait: Wait,
     ) -> Result<Bytes, EngineError> {
-        self.blob_file(place)?.read(key, place, wait)
-    }
-
-    pub(super) fn blob_file(&self, place: BlobRef) -> Result<&BlobFile, EngineError> {
         match self.blob_files.get(&place.file) {
-            Some(used) => Ok(&used.file),
+            Some(used) => used.file.read(key, place, wait),
             None => Err(EngineError::Corrupt(format!(
                 "a table refers to the unknown blob file {}",
                 place.file

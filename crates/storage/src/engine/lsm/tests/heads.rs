@@ -13,9 +13,9 @@ fn run() -> Vec<RunItem> {
 }
 
 /// Checks all heads, and returns the number of those that are whole large values.
-fn visit(engine: &LsmEngine, is_plausible: HeadCheck) -> Result<usize, EngineError> {
+fn visit(engine: &LsmEngine) -> Result<usize, EngineError> {
     let (mut expected, mut whole) = (run().into_iter(), 0);
-    engine.visit_heads((b"", b"z"), is_plausible, &mut |key, head| {
+    engine.visit_heads((b"", b"z"), &mut |key, head| {
         let (expected_key, value) = expected.next().unwrap();
         let value = value.unwrap();
         assert_eq!((key, head.value_bytes), (&expected_key[..], value.len()));
@@ -41,24 +41,24 @@ fn the_head_of_a_large_value_is_in_its_table() {
     let by_hand = ByHand::open(directory.path(), &EngineOptions::default());
     by_hand.engine.ingest(&mut run().into_iter()).unwrap();
     change_blob_file(&by_hand, |bytes| bytes.fill(0));
-    assert_eq!(visit(&by_hand.engine, |_, _| false).unwrap(), 0);
+    assert_eq!(visit(&by_hand.engine).unwrap(), 0);
 }
 
 #[test]
-fn of_a_value_that_an_earlier_release_wrote_only_the_start_is_read_unless_that_is_doubted() {
+fn a_value_that_an_earlier_release_wrote_is_verified_and_read_once_if_its_head_finds_room() {
     let directory = tempfile::tempdir().unwrap();
     ingest_with_fjall(&open_with_fjall(directory.path()).unwrap().1, run());
+    // The small cache has room for ten heads.
+    for (cache_bytes, read_again) in [(1 << 20, 0), (10 << 10, VALUES / 2 - 10)] {
+        let options = EngineOptions {
+            cache_bytes,
+            ..EngineOptions::default()
+        };
+        let by_hand = ByHand::open(directory.path(), &options);
+        assert_eq!(visit(&by_hand.engine).unwrap(), VALUES / 2);
+        assert_eq!(visit(&by_hand.engine).unwrap(), read_again);
+    }
     let by_hand = ByHand::open(directory.path(), &EngineOptions::default());
-    assert_eq!(visit(&by_hand.engine, |_, _| true).unwrap(), 0);
-    assert_eq!(visit(&by_hand.engine, |_, _| false).unwrap(), VALUES / 2);
-
     change_blob_file(&by_hand, |bytes| bytes[LARGE_BYTES / 2] ^= 1);
-    assert_eq!(visit(&by_hand.engine, |_, _| true).unwrap(), 0);
-    assert!(
-        visit(&by_hand.engine, |_, _| false)
-            .unwrap_err()
-            .is_damage()
-    );
-    change_blob_file(&by_hand, |bytes| bytes[..512].fill(0));
-    assert!(visit(&by_hand.engine, |_, _| true).unwrap_err().is_damage());
+    assert!(visit(&by_hand.engine).unwrap_err().is_damage());
 }
