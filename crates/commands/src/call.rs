@@ -10,6 +10,7 @@ use super::args::{Args, NOT_POSITIVE, SYNTAX_ERROR};
 use super::value::Form;
 use super::{Change, Group, Refusal, Spec, WorkingSet, glob};
 use crate::args::NOT_NEGATABLE;
+use crate::btree::PageFeed;
 use crate::types::keys::check_timeout;
 use crate::{Flags, Reply, cursor, integer};
 
@@ -251,14 +252,21 @@ impl Draw {
         })
     }
 
-    /// Which places of `length` are drawn.
+    /// Which places of `length` are drawn, if a reply with so many strings for each fits.
     pub(crate) fn places(
         &self,
         length: usize,
+        strings: usize,
         random: &mut mds_types::random::SplitMix64,
-    ) -> Vec<usize> {
+        feed: &PageFeed,
+    ) -> Result<Vec<usize>, Refusal> {
+        let count = match *self {
+            Draw::Any(count) if length > 0 => count,
+            Draw::Any(count) | Draw::Different(count) => count.min(length),
+        };
+        feed.reserve_reply(strings * count, count * DRAWN_BYTES)?;
         let mut below = |bound: usize| random.below(bound as u64) as usize;
-        match *self {
+        Ok(match *self {
             Draw::Any(_) if length == 0 => Vec::new(),
             Draw::Any(count) => (0..count).map(|_| below(length)).collect(),
             Draw::Different(count) if count >= length => (0..length).collect(),
@@ -272,9 +280,12 @@ impl Draw {
                 };
                 (0..count).map(draw).collect()
             }
-        }
+        })
     }
 }
+
+/// The memory that it takes to draw an element and to find it in the order of its tree.
+const DRAWN_BYTES: usize = 32;
 
 /// Elements that are drawn with repetitions, at most: their answer has to fit in memory.
 const DRAWN_MAX: i64 = 1 << 20;

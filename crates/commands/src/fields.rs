@@ -17,7 +17,7 @@ pub(crate) use self::difference::FieldChanges;
 use self::ordered::Ordered;
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::btree::pages::{Location, Opened, PageWriter, paged, whole};
-use crate::btree::{Entry, Profile, Tree, cmp_numbered};
+use crate::btree::{Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Tree, cmp_numbered};
 use crate::integer;
 use crate::types::keys::NUMBERS_MAX;
 
@@ -94,6 +94,13 @@ impl Entry for Field {
 /// The number by which a tree sorts the field or the member with this name.
 pub fn sort_key_of_name(name: &[u8]) -> u64 {
     xxh3_64(name)
+}
+
+/// The sort keys of these names, ascending.
+pub(crate) fn sort_keys_of(names: &[Bytes]) -> impl Iterator<Item = Bytes> {
+    let mut names = Vec::from_iter(names.iter().map(|name| (hash_of(name), name)));
+    names.sort_unstable();
+    names.into_iter().map(|(_, name)| Field::sort_key_of(name))
 }
 
 /// The cursor of the field with this name.
@@ -329,6 +336,24 @@ impl Fields {
         }
     }
 
+    /// Its tree, if so many fields are best visited in the order of that tree.
+    pub(crate) fn tree_for(&self, count: usize) -> Option<&Tree<Field>> {
+        match self {
+            Fields::Many(tree) if count >= MANY_ENTRIES_MIN => Some(tree),
+            _ => None,
+        }
+    }
+
+    /// Removes fields, and returns how many there were.
+    pub(crate) fn remove_all(&mut self, names: &[Bytes], feed: &PageFeed) -> usize {
+        match self {
+            Fields::Many(tree) if names.len() >= MANY_ENTRIES_MIN => {
+                tree.take_out_all(sort_keys_of(names), feed, |_| true)
+            }
+            _ => names.iter().filter(|name| self.remove(name)).count(),
+        }
+    }
+
     /// What is at a place in their order. An ordered tree counts in that of the names' hashes.
     pub(crate) fn at(&self, place: usize) -> Option<(&Bytes, &Bytes)> {
         match self {
@@ -366,11 +391,11 @@ impl Fields {
     }
 
     /// Copies it, so that it can be put elsewhere.
-    pub(crate) fn detach(&mut self) {
+    pub(crate) fn detach(&mut self, feed: &PageFeed) {
         match self {
             Fields::Few(..) => {}
             Fields::Ordered(ordered) => ordered.detach(),
-            Fields::Many(tree) => tree.detach(),
+            Fields::Many(tree) => *tree = tree.copy(feed),
         }
     }
 }

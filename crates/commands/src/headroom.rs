@@ -9,8 +9,13 @@
 //! 2. Commands use at most half of the memory that was free at their first measurement. The other
 //!    half is for their replies and results. A script counts what it writes, so it has to leave
 //!    only a quarter and that much.
+//! 3. A command reserves what it builds from elements that it has read already, because no further
+//!    page would measure that.
 
 use std::sync::Arc;
+
+use crate::btree::PageFeed;
+use crate::{Refusal, Reply};
 
 /// The reply to a command that is refused for lack of memory.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed: it needs more memory than is free below \
@@ -18,6 +23,9 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed: it needs more memory t
 
 /// The bytes of pages and values between two measurements.
 const MEASURE_EVERY_BYTES: usize = 64 * 1024;
+
+/// The memory of a string in a reply besides its bytes, with what the command needs to find it.
+const REPLY_STRING_BYTES: usize = size_of::<Reply>() + 32;
 
 /// Measures how many bytes commands may still allocate.
 pub type FreeMemory = Arc<dyn Fn() -> usize + Send + Sync>;
@@ -65,12 +73,23 @@ impl Headroom {
 
     fn measure(&mut self, bytes: usize, unallocated_bytes: usize) {
         let Some(free) = &self.free else { return };
-        self.unmeasured_bytes += bytes;
+        self.unmeasured_bytes = self.unmeasured_bytes.saturating_add(bytes);
         if self.unmeasured_bytes >= MEASURE_EVERY_BYTES {
             self.unmeasured_bytes = 0;
             let free = free();
             let floor = self.floor(free);
             self.is_exhausted |= free.saturating_sub(unallocated_bytes) <= floor;
+        }
+    }
+}
+
+impl PageFeed {
+    /// Refuses a command before it collects so many strings, of so many bytes together.
+    pub(crate) fn reserve_reply(&self, strings: usize, bytes: usize) -> Result<(), Refusal> {
+        let all = strings.saturating_mul(REPLY_STRING_BYTES);
+        match self.reserve(all.saturating_add(bytes)) {
+            true => Ok(()),
+            false => Err(OUT_OF_MEMORY.into()),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Commands against a small model of each type, and what holds for all of them.
 
+mod bulk;
 mod complexity;
 mod drained;
 mod expiry_cost;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mds_types::{Body, Collection};
 
 use crate::Stored;
+use crate::btree::PageFeed;
 use crate::btree::pages::{Opened, PageReader, PageWriter};
 use crate::search::index::Index;
 use crate::types::hash::Hash;
@@ -53,7 +54,7 @@ pub(crate) trait Form: Clone + Default + Into<Data> {
     fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes;
 
     /// Makes a copy one that can be put elsewhere: pages belong to one collection.
-    fn detach(&mut self);
+    fn detach(&mut self, feed: &PageFeed);
 
     fn is_empty(&self) -> bool;
 
@@ -115,11 +116,11 @@ macro_rules! in_data {
             }
 
             /// Makes a copy one that can be put elsewhere.
-            pub(crate) fn detach(&mut self) {
+            pub(crate) fn detach(&mut self, feed: &PageFeed) {
                 match self {
                     Data::String(_) | Data::Closed(..) | Data::Unloaded(..) => {}
                     Data::Paged(string) => *string = string.detached().into(),
-                    $(Data::$form(form) => form.detach(),)*
+                    $(Data::$form(form) => form.detach(feed),)*
                 }
             }
 

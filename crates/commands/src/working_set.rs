@@ -39,10 +39,10 @@ use super::space::{Growth, Shortage};
 use super::value::{Data, Form, Value};
 use super::{Refusal, Spec, WRONG_TYPE, table};
 use crate::Reply;
-use crate::btree::DecodedTrees;
 use crate::btree::pages::{
     PageCache, PageName, PageReader, PageWriter, Sizes, has_moved_to, is_page, paged_record,
 };
+use crate::btree::{DecodedTrees, PageFeed};
 use crate::search::maintain::SearchState;
 use crate::search::{Catalog, KeyPage};
 use crate::types::string::paged::PagedString;
@@ -137,6 +137,16 @@ pub trait Source: std::fmt::Debug {
     /// Whether an import or a restore is changing keys with this prefix.
     fn is_loading(&self, _prefix: &[u8]) -> bool {
         false
+    }
+}
+
+impl dyn Source {
+    /// The content of a page, if it is at hand.
+    pub(crate) fn page(&self, name: &PageName) -> Option<Bytes> {
+        match self.find(&Bytes::copy_from_slice(name))??.body {
+            Body::Collection(Collection::Page, page) => Some(page),
+            _ => None,
+        }
     }
 }
 
@@ -269,6 +279,8 @@ pub struct WorkingSet {
     pub databases: DatabaseCount,
     random: SplitMix64,
     reader: PageReader,
+    /// The cache that the reader has.
+    cache: Option<PageCache>,
     sizes: Sizes,
     tree_name: Version,
     /// Trees were named after it.
@@ -322,6 +334,7 @@ impl WorkingSet {
             databases: DatabaseCount::BASE,
             random: SplitMix64::new(seed),
             reader: PageReader::default(),
+            cache: None,
             sizes: Sizes::default(),
             tree_name: Version::default(),
             names_trees: false,
@@ -392,6 +405,7 @@ impl WorkingSet {
     /// first, and gets the pages that commands search or write.
     pub fn lend_from(&mut self, pages_max: usize, cache: &PageCache) {
         self.reader.set_cache(cache, pages_max);
+        self.cache = Some(cache.clone());
     }
 
     /// Takes all keys that were not placed from a source, and up to `pages_max` pages.
@@ -401,10 +415,8 @@ impl WorkingSet {
         let trees = source.decoded_trees();
         let trees = trees.inspect(DecodedTrees::begin_execution);
         self.reader.set_decoded_trees(trees);
-        self.lend(pages_max, move |name| match source.find(name)??.body {
-            Body::Collection(Collection::Page, page) => Some(page),
-            _ => None,
-        });
+        let lender = move |name: &PageName| source.page(name);
+        self.reader.set_lender(Box::new(lender), pages_max);
     }
 
     /// Stops commands that need more than the [free memory](PageCache::with_free_memory).
@@ -471,7 +483,8 @@ impl WorkingSet {
             false => self.bytes_max,
         };
         let changed = self.cells.iter_mut().filter(|(_, cell)| cell.is_changed);
-        for (key, cell) in changed {
+        // Encoding takes memory too, and would be in vain.
+        for (key, cell) in changed.take_while(|_| !self.reader.is_out_of_memory()) {
             let Some(value) = &mut cell.value else {
                 continue;
             };
@@ -655,9 +668,10 @@ impl WorkingSet {
         };
     }
 
-    /// All keys, each with its new state if it has changed.
+    /// All keys, each with its new state if it has changed. None has, if memory has run out.
     pub fn into_results(mut self) -> impl Iterator<Item = (Bytes, Option<Stored>)> {
         self.settle();
+        let is_valid = !self.is_out_of_memory();
         self.cells.into_iter().map(move |(key, cell)| {
             if cell.is_changed && cell.value.is_none() && is_page(&key) {
                 self.reader.forget(&key);
@@ -666,8 +680,7 @@ impl WorkingSet {
                 body: Body::Tombstone,
                 expires_at_ms: None,
             };
-            let stored = cell
-                .is_changed
+            let stored = (cell.is_changed && is_valid)
                 .then(|| cell.value.map_or(tombstone, Value::into_stored));
             (key, stored)
         })
@@ -869,6 +882,11 @@ impl WorkingSet {
         PagedString::new(self.sizes, self.reader.clone())
     }
 
+    /// For a command that may pass through much of a long collection.
+    pub(crate) fn feed(&self) -> PageFeed {
+        PageFeed::new(self.reader.clone(), self.source.clone(), self.cache.clone())
+    }
+
     /// Whether so many pages are missing that a command should stop and wait for them.
     pub(crate) fn waits_for_pages(&self) -> bool {
         self.reader.waits() || self.is_out_of_memory()
@@ -1050,7 +1068,10 @@ impl WorkingSet {
                 .data
                 .open(&self.reader, self.expired_by_ms)
                 .ok_or(DAMAGED)?;
-            value.data.detach();
+            if !self.reader.reserve(value.data.bytes()) {
+                return Err(OUT_OF_MEMORY.into());
+            }
+            value.data.detach(&self.feed());
         }
         Ok(Some(value))
     }

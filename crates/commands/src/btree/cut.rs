@@ -11,7 +11,7 @@ use super::{Entry, Link, Node, Pages, Tree};
 use crate::btree::pages::Dropped;
 
 /// Fewer entries are removed one by one, as buffered changes.
-const CUT_ENTRIES_MIN: usize = 9;
+pub(super) const CUT_ENTRIES_MIN: usize = 9;
 
 impl<E: Entry> Tree<E> {
     /// Removes the entries in this range.
@@ -28,7 +28,7 @@ impl<E: Entry> Tree<E> {
     }
 
     /// The number of inner nodes above an entry, which is the same for all entries.
-    fn height_at(&self, mut place: usize) -> usize {
+    pub(super) fn height_at(&self, mut place: usize) -> usize {
         let (mut node, mut height) = (&self.root, 0);
         while let Node::Inner(links) = node
             && let Some((index, within)) = super::link_to(links, place)
@@ -70,7 +70,7 @@ impl<E: Entry> Node<E> {
 
 impl<E: Entry> Link<E> {
     /// `height` is that of the node that the link points to.
-    fn drop_pages(&self, pages: &mut Pages, height: usize) {
+    pub(super) fn drop_pages(&self, pages: &mut Pages, height: usize) {
         let bytes = match (height > 0).then(|| self.node(pages)) {
             Some(fork @ Node::Inner(below)) => {
                 below

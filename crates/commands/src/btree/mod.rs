@@ -26,12 +26,14 @@
 //! 3. Pages respect their size limits only after [`Tree::pack`].
 
 mod buffer;
+mod build;
 mod cache;
 mod cut;
 mod decoded;
 mod difference;
 mod early;
 mod entries;
+mod feed;
 mod group;
 mod index;
 pub(crate) mod local;
@@ -41,10 +43,13 @@ mod pack;
 pub(crate) mod pages;
 mod reader;
 mod reclaim;
+mod removals;
 mod scan;
 mod seek;
+mod sorter;
 #[cfg(test)]
 pub(crate) mod tests;
+mod walk;
 
 use std::cell::{Cell, OnceCell};
 use std::cmp::Ordering;
@@ -59,9 +64,13 @@ pub use decoded::DecodedTrees;
 use decoded::KnownLeaf;
 pub(crate) use difference::{Changed, SharedRun};
 use entries::Entries;
+pub(crate) use feed::PageFeed;
 pub(crate) use group::{GROUP_KEYS_MAX, GROUP_KEYS_MIN, Spots};
 use index::{Content, Written};
+pub(crate) use removals::Removals;
 pub(crate) use seek::Spot;
+pub(crate) use sorter::Sorter;
+pub(crate) use walk::MANY_ENTRIES_MIN;
 
 use crate::btree::pages::{Dropped, Location, Opened, PageReader};
 use crate::part::{put_number, put_part, take_part};

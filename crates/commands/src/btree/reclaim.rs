@@ -10,7 +10,11 @@
 //!    garbage in any case, because a queue is about to empty that leaf.
 //! 2. All its buffers together remove at most [`GARBAGE_PAGES_MAX`] pages of bytes. So the first
 //!    rule only ever applies to a small subtree, and no single removal rewrites a large one.
+//!
+//! Thousands of scattered removals touch nearly every leaf, so flushing them would rewrite the
+//! tree in one batch. They [stop](Pages::push_removals) in the buffers above the leaves instead.
 
+use super::buffer::Kind;
 use super::pack::largest_first;
 use super::{Entry, Link, Node, Pages, Tree};
 use crate::btree::pages::PageWriter;
@@ -28,12 +32,21 @@ const REBUILT_AFTER_PAGES: usize = 128;
 /// The most pages of bytes that are copied so.
 const REBUILT_PAGES_MAX: usize = 512;
 
+/// The fewest removals of one run that stop above the leaves.
+const BULK_REMOVALS_MIN: usize = 1_024;
+
+/// The most leaves that such a run rewrites, to free their garbage.
+const BULK_LEAVES_MAX: usize = 512;
+
+/// The size of an inner page with such removals, at most, in pages.
+const BULK_NODE_PAGES_MAX: usize = 64;
+
 impl<E: Entry> Tree<E> {
     /// Applies the rules to the root, if this run has made the tree smaller.
-    pub(super) fn reclaim(&mut self, writer: &PageWriter<'_>) {
+    pub(super) fn reclaim(&mut self, writer: &mut PageWriter<'_>) {
         let shrunk_bytes = std::mem::take(&mut self.pages.shrunk_bytes);
         if shrunk_bytes == 0 || self.pages.location.is_none() {
-            return;
+            return self.store_chunks(writer);
         }
         let page_bytes = writer.sizes.page_bytes_max;
         if shrunk_bytes > REBUILT_AFTER_PAGES * page_bytes
@@ -41,14 +54,76 @@ impl<E: Entry> Tree<E> {
             && writer.written.len() < RECLAIMING_PAGES_MAX
         {
             // That writes fewer pages than the removals would. The old tree is collected whole.
-            self.detach();
-        } else if let Node::Inner(links) = &mut self.root {
+            return self.detach();
+        }
+        let is_bulk = shrunk_bytes >= self.bytes_of(BULK_REMOVALS_MIN)
+            && self.bytes() > BULK_LEAVES_MAX * page_bytes
+            && writer.sizes.late_bytes_max > 0;
+        let height = if is_bulk { self.height_at(0) } else { 0 };
+        if let Node::Inner(links) = &mut self.root {
+            self.pages
+                .push_removals(links, height, writer, &mut { BULK_LEAVES_MAX });
             self.pages.flush_removals(links, writer, true);
         }
     }
 }
 
+/// Whether the changes that this run has buffered in a node are mostly removals. An update of a
+/// sorted tree is a removal and an insertion.
+fn has_mostly_removals<E: Entry>(links: &[Link<E>]) -> bool {
+    let (mut all, mut removals) = (0, 0);
+    for link in links {
+        let mut kinds = Vec::new();
+        link.buffer.replay::<E>(|_, change| kinds.push(change.kind));
+        let added = kinds.iter().rev().take(link.buffer.added_changes());
+        all += added.len();
+        removals += added.filter(|kind| **kind == Kind::Remove).count();
+    }
+    3 * removals >= 2 * all
+}
+
 impl Pages {
+    /// Moves removals down to the lowest inner nodes, and writes and frees each of those at once.
+    /// One with much garbage is flushed as usual, while there are `leaves_left` for that. `height`
+    /// is that of the node with these links.
+    fn push_removals<E: Entry>(
+        &mut self,
+        links: &mut [Link<E>],
+        height: usize,
+        writer: &mut PageWriter<'_>,
+        leaves_left: &mut usize,
+    ) {
+        if height < 2 || !has_mostly_removals(links) {
+            return;
+        }
+        let page_bytes_max = BULK_NODE_PAGES_MAX * writer.sizes.page_bytes_max;
+        for link in links {
+            if !link.is_changed && link.buffer.added_changes() == 0 {
+                continue;
+            }
+            let live_bytes = link.bytes;
+            let node = link.node_mut(self);
+            let fits = node.page_bytes() <= page_bytes_max;
+            let Node::Inner(below) = node else { continue };
+            self.push_removals(below, height - 1, writer, leaves_left);
+            if height > 2 || below.iter().any(|leaf| leaf.is_changed) {
+                continue;
+            }
+            let is_bulk = has_mostly_removals(below);
+            for empty in below.extract_if(.., |leaf| leaf.entries == 0) {
+                empty.drop_pages(self, 0);
+            }
+            let garbage = below.iter().map(|leaf| leaf.buffer.removed_bytes::<E>());
+            if garbage.fold(0, usize::saturating_add) > live_bytes / 2
+                && let Some(left) = leaves_left.checked_sub(below.len())
+            {
+                *leaves_left = left;
+            } else if is_bulk && fits && !below.is_empty() {
+                self.store_and_free(link, writer);
+            }
+        }
+    }
+
     /// Flushes the buffers of an inner node that have too much garbage below them.
     pub(super) fn flush_removals<E: Entry>(
         &self,

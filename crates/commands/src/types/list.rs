@@ -6,11 +6,13 @@
 
 mod difference;
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::args::{NOT_NEGATABLE, SYNTAX_ERROR};
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
-use crate::btree::{Entry, Profile, Tree};
+use crate::btree::{Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Removals, Tree};
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::part::{measure_part, part_bytes, put_part, take_part};
 use crate::spec::{Spec, commands};
@@ -92,8 +94,8 @@ impl Form for List {
         out.freeze()
     }
 
-    fn detach(&mut self) {
-        self.elements.detach();
+    fn detach(&mut self, feed: &PageFeed) {
+        self.elements = self.elements.copy(feed);
     }
 }
 
@@ -112,6 +114,47 @@ impl List {
             Side::Right => self.elements.len().checked_sub(1)?,
         };
         self.elements.remove(place)
+    }
+
+    /// Pops so many elements, which it has.
+    fn pop_many(&mut self, side: Side, count: usize, feed: &PageFeed) -> Vec<Reply> {
+        let mut taken = Vec::with_capacity(count);
+        if count < MANY_ENTRIES_MIN {
+            taken.extend((0..count).filter_map(|_| self.pop(side)).map(Reply::Bulk));
+            return taken;
+        }
+        let places = self.end(side, count);
+        let elements = self.elements.walk(places.clone(), feed);
+        taken.extend(elements.map(|(_, element)| Reply::Bulk(element)));
+        if side == Side::Right {
+            taken.reverse();
+        }
+        self.elements.cut(places);
+        taken
+    }
+
+    /// The positions of up to so many elements at one end.
+    fn end(&self, side: Side, count: usize) -> Range<usize> {
+        let length = self.elements.len();
+        match side {
+            Side::Left => 0..count.min(length),
+            Side::Right => length.saturating_sub(count)..length,
+        }
+    }
+
+    /// The positions of an element among so many at one end, from that end on.
+    fn places_of<'a>(
+        &'a self,
+        element: &Bytes,
+        (side, count): (Side, usize),
+        feed: &'a PageFeed,
+    ) -> impl Iterator<Item = usize> {
+        let mut all = self.elements.walk(self.end(side, count), feed);
+        let all = std::iter::from_fn(move || match side {
+            Side::Left => all.next(),
+            Side::Right => all.next_back(),
+        });
+        all.filter_map(move |(place, one)| (one == element).then_some(place))
     }
 
     /// Resolves an index. A negative one counts from the end.
@@ -157,12 +200,13 @@ fn take(
     side: Side,
     count: usize,
 ) -> Result<Option<Vec<Reply>>, Refusal> {
+    let feed = call.db.feed();
     let Some(list) = call.db.edit::<List>(key)? else {
         return Ok(None);
     };
     let count = count.min(list.elements.len());
-    let taken = (0..count).filter_map(|_| list.pop(side));
-    let taken: Vec<Reply> = taken.map(Reply::Bulk).collect();
+    feed.reserve_reply(count, 0)?;
+    let taken = list.pop_many(side, count, &feed);
     if !taken.is_empty() {
         call.changed_key(key, side.pop_event());
     }
@@ -301,22 +345,24 @@ fn lrem(call: &mut Call<'_>) -> Outcome {
         Ok(wanted @ 1..) => wanted,
         _ => usize::MAX,
     };
+    let feed = call.db.feed();
     let Some(list) = call.edit::<List>(1)? else {
         return count_of(0);
     };
-    let is_it = |(_, one): &(usize, &Bytes)| *one == element;
-    let all = list.elements.range(0..list.elements.len());
-    let place = |(place, _)| place;
-    let mut places: Vec<usize> = match count < 0 {
-        true => all.rev().filter(is_it).take(wanted).map(place).collect(),
-        false => all.filter(is_it).take(wanted).map(place).collect(),
-    };
-    // Remove from the end, so that the other positions stay valid.
-    places.sort_unstable();
-    for place in places.iter().rev() {
-        list.elements.remove(*place);
+    let mut places = 0..list.elements.len();
+    if count < 0 {
+        // Removals are noted from the left, so this only finds the range that has them.
+        let found = list.places_of(element, (Side::Right, usize::MAX), &feed);
+        let mut found = found.take(wanted);
+        places = (found.next()).map_or(0..0, |last| found.last().unwrap_or(last)..last + 1);
     }
-    call.changed_by(places.len(), "lrem")
+    let mut removals = Removals::default();
+    let found = list.elements.walk(places, &feed);
+    for (place, one) in found.filter(|(_, one)| one == element).take(wanted) {
+        removals.add(place, &one);
+    }
+    let removed = list.elements.remove_all(removals, &feed);
+    call.changed_by(removed, "lrem")
 }
 
 fn ltrim(call: &mut Call<'_>) -> Outcome {
@@ -341,11 +387,14 @@ fn linsert(call: &mut Call<'_>) -> Outcome {
         return Err(SYNTAX_ERROR.into());
     }
     let (pivot, element) = (call.word(3), call.word(4));
+    let feed = call.db.feed();
     let Some(list) = call.edit::<List>(1)? else {
         return count_of(0);
     };
-    let mut all = list.elements.range(0..list.elements.len());
-    let Some((place, _)) = all.find(|(_, one)| *one == pivot) else {
+    let Some(place) = list
+        .places_of(pivot, (Side::Left, usize::MAX), &feed)
+        .next()
+    else {
         return Ok(Reply::Integer(-1));
     };
     let place = place + usize::from(is_behind);
@@ -393,23 +442,13 @@ fn lpos(call: &mut Call<'_>) -> Outcome {
         Some(count) => count,
     };
     let passed = rank.unsigned_abs() as usize - 1;
-    let list = call.see::<List>(1)?;
-    let found: Vec<usize> = list.map_or_else(Vec::new, |list| {
-        let is_it = |(_, one): &(usize, &Bytes)| *one == element;
-        let all = list.elements.range(0..list.elements.len());
-        let places = |(place, _)| place;
-        match rank > 0 {
-            true => {
-                let found = all.take(looks_max).filter(is_it).map(places);
-                found.skip(passed).take(wanted).collect()
-            }
-            false => {
-                let found = all.rev().take(looks_max).filter(is_it).map(places);
-                found.skip(passed).take(wanted).collect()
-            }
-        }
-    });
-    let mut found = found.into_iter().map(Reply::length);
+    let (side, feed) = (
+        if rank > 0 { Side::Left } else { Side::Right },
+        call.db.feed(),
+    );
+    let list = call.see::<List>(1)?.into_iter();
+    let found = list.flat_map(|list| list.places_of(element, (side, looks_max), &feed));
+    let mut found = found.skip(passed).take(wanted).map(Reply::length);
     Ok(match count {
         None => found.next().unwrap_or(Reply::Nil),
         Some(_) => Reply::Array(found.collect()),

@@ -8,12 +8,13 @@ use bytes::Bytes;
 
 use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter};
+use crate::btree::{PageFeed, Removals, Tree};
 use crate::call::{Call, Draw, Outcome, Scan, count_of, flag};
 use crate::difference::{Edits, NeedsWhole};
-use crate::fields::Fields;
+use crate::fields::{Field, Fields};
 use crate::spec::{Spec, commands};
 use crate::types::keys::NUMBERS_MAX;
-use crate::types::overlap::{Members, Operand, count_common, difference, intersection};
+use crate::types::overlap::{Members, Operand, Slices, count_common, difference, intersection};
 use crate::value::{Data, Form, within_data};
 use crate::{Args, Change, Refusal, Reply, integer};
 
@@ -35,8 +36,8 @@ impl Form for Set {
         self.members.encode(writer, false)
     }
 
-    fn detach(&mut self) {
-        self.members.detach();
+    fn detach(&mut self, feed: &PageFeed) {
+        self.members.detach(feed);
     }
 }
 
@@ -45,6 +46,24 @@ impl Set {
         let members = members.into_iter().map(|member| (member, Bytes::new()));
         Set {
             members: members.collect(),
+        }
+    }
+
+    /// A set of members that are in the order of their hashes.
+    fn sorted(members: impl Iterator<Item = Bytes>, feed: &PageFeed) -> Set {
+        let value = Bytes::new;
+        let tree = Tree::built(
+            members.map(|name| Field {
+                name,
+                value: value(),
+            }),
+            feed,
+        );
+        match tree.is_long() {
+            true => Set {
+                members: Fields::Many(tree),
+            },
+            false => Set::of(tree.iter().map(|field| field.name.clone())),
         }
     }
 
@@ -68,6 +87,46 @@ impl Set {
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &Bytes> {
         self.members.names()
+    }
+
+    /// Its members in the order of their hashes, if it has them so.
+    pub(super) fn tree(&self) -> Option<&Tree<Field>> {
+        self.members.tree_for(usize::MAX)
+    }
+
+    /// The members at these positions.
+    fn at(&self, places: &[usize], feed: &PageFeed) -> Vec<Bytes> {
+        if let Some(tree) = self.members.tree_for(places.len()) {
+            let copy = |_, field: &Field| Bytes::copy_from_slice(&field.name);
+            return tree.pick(places, feed, copy).collect();
+        }
+        let drawn = places.iter().filter_map(|place| self.members.at(*place));
+        drawn.map(|(member, _)| member.clone()).collect()
+    }
+
+    /// Removes and returns the members at these different positions.
+    fn take(&mut self, places: &[usize], feed: &PageFeed) -> Vec<Bytes> {
+        let is_many = self.members.tree_for(places.len()).is_some();
+        let is_all = places.len() == self.len();
+        if let Fields::Many(tree) = &mut self.members
+            && is_many
+            && !is_all
+        {
+            let mut removals = Removals::default();
+            let taken = tree.pick(places, feed, |place, field| {
+                removals.add(place, field);
+                Bytes::copy_from_slice(&field.name)
+            });
+            tree.remove_all(removals, feed);
+            return taken.collect();
+        }
+        let taken = self.at(places, feed);
+        if is_all {
+            *self = Set::default();
+        } else {
+            self.members.remove_all(&taken, feed);
+        }
+        taken
     }
 
     pub(super) fn len(&self) -> usize {
@@ -101,10 +160,9 @@ fn sadd(call: &mut Call<'_>) -> Outcome {
 
 fn srem(call: &mut Call<'_>) -> Outcome {
     let members = call.rest(2);
-    let mut removed = 0;
-    if let Some(set) = call.edit::<Set>(1)? {
-        removed = members.iter().filter(|member| set.remove(member)).count();
-    }
+    let feed = call.db.feed();
+    let set = call.edit::<Set>(1)?;
+    let removed = set.map_or(0, |set| set.members.remove_all(members, &feed));
     call.changed_by(removed, "srem")
 }
 
@@ -138,18 +196,10 @@ fn smembers(call: &mut Call<'_>) -> Outcome {
 fn spop(call: &mut Call<'_>) -> Outcome {
     let count = call.optional_count()?;
     let mut random = call.db.random().split();
-    let mut taken = Vec::new();
+    let (mut taken, feed) = (Vec::new(), call.db.feed());
     if let Some(set) = call.edit::<Set>(1)? {
-        let places = Draw::Different(count.unwrap_or(1)).places(set.members.len(), &mut random);
-        let drawn = places.iter().filter_map(|place| set.members.at(*place));
-        taken = drawn.map(|(member, _)| member.clone()).collect();
-        if taken.len() == set.members.len() {
-            *set = Set::default();
-        } else {
-            for member in &taken {
-                set.remove(member);
-            }
-        }
+        let draw = Draw::Different(count.unwrap_or(1));
+        taken = set.take(&draw.places(set.len(), 1, &mut random, &feed)?, &feed);
     }
     if !taken.is_empty() {
         call.changed(1, "spop");
@@ -167,11 +217,11 @@ fn srandmember(call: &mut Call<'_>) -> Outcome {
     let draw = Draw::parse(call)?;
     let words = call.len();
     let mut random = call.db.random().split();
+    let feed = call.db.feed();
     let set = call.see::<Set>(1)?;
-    let places = draw.places(set.map_or(0, |set| set.members.len()), &mut random);
-    let drawn = places.into_iter();
-    let drawn = drawn.filter_map(|place| Some(set?.members.at(place)?.0.clone()));
-    let mut drawn = drawn.map(Reply::Bulk);
+    let places = draw.places(set.map_or(0, Set::len), 1, &mut random, &feed)?;
+    let drawn = set.map(|set| set.at(&places, &feed));
+    let mut drawn = drawn.unwrap_or_default().into_iter().map(Reply::Bulk);
     Ok(match words {
         2 => drawn.next().unwrap_or(Reply::Nil),
         _ => Reply::Array(drawn.collect()),
@@ -210,37 +260,52 @@ fn operands<'a>(call: &mut Call<'_>, keys: &'a [Bytes]) -> Result<Vec<Operand<'a
     keys.iter().map(|key| Operand::set(call.db, key)).collect()
 }
 
-fn combined(call: &mut Call<'_>, operation: Operation, keys: &[Bytes]) -> Result<Members, Refusal> {
+/// The members of the result, and whether they are many and in the order of a set in pages.
+fn combined(
+    call: &mut Call<'_>,
+    operation: Operation,
+    keys: &[Bytes],
+    feed: &PageFeed,
+) -> Result<(impl Iterator<Item = Bytes>, bool), Refusal> {
     let mut sets = operands(call, keys)?;
-    Ok(match operation {
-        Operation::Difference => difference(call.db, &sets),
-        Operation::Intersection => {
-            sets.sort_by_key(|set| set.len);
-            let (smallest, others) = sets.split_first().ok_or(SYNTAX_ERROR)?;
-            let candidates = smallest.members(call.db, 0..smallest.len);
-            intersection(call.db, candidates, others, |_, score, _| score)
+    if operation == Operation::Intersection {
+        sets.sort_by_key(|set| set.len);
+    }
+    let is_union = operation == Operation::Union;
+    let slices = Slices::new(&sets, if is_union { sets.len() } else { 1 }, feed);
+    let is_sorted = !slices.is_single();
+    let members = slices.members(call.db, move |db, slice| match (operation, &sets[..]) {
+        (Operation::Difference, _) => difference(db, slice, &sets),
+        (Operation::Intersection, [smallest, others @ ..]) => {
+            let candidates = (smallest.members(db, slice), slice);
+            intersection(db, candidates, others, |_, score, _| score)
         }
-        Operation::Union => {
+        _ => {
             let mut union = Members::new();
-            for set in sets {
-                set.scan(call.db, 0..set.len, |member, score| {
+            for set in &sets {
+                set.scan(db, slice, |member, score| {
                     union.insert(member.clone(), score);
                 });
             }
             union
         }
-    })
+    });
+    Ok((members.map(|(member, _)| member), is_sorted))
 }
 
 fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
-    let result = combined(call, operation, call.rest(1))?;
-    Ok(members(result.into_keys()))
+    let feed = call.db.feed();
+    Ok(members(combined(call, operation, call.rest(1), &feed)?.0))
 }
 
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
-    let result = combined(call, operation, call.rest(2))?;
+    let feed = call.db.feed();
+    let result = match combined(call, operation, call.rest(2), &feed)? {
+        (members, true) => Set::sorted(members, &feed),
+        (members, false) => Set::of(members),
+    };
     let count = result.len();
-    call.db.put(call.word(1), Set::of(result.into_keys()));
+    call.db.put(call.word(1), result);
     call.notify_stored(call.word(1), Change::Set, event);
     count_of(count)
 }

@@ -13,18 +13,29 @@ use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::slot_of;
 
 use crate::args::SYNTAX_ERROR;
+use crate::btree::{PageFeed, Tree};
 use crate::call::{Call, Outcome, count_of};
 use crate::options::SORT;
 use crate::spec::{Spec, commands};
 use crate::types::hash::Hash;
 use crate::types::list::List;
-use crate::types::set::Set;
-use crate::types::zset::SortedSet;
 use crate::types::zset::range::window;
+use crate::value::Data;
 use crate::{Args, Change, Flags, Refusal, Reply, WRONG_TYPE, WorkingSet, lookup, parse_double};
 
 /// The most keys that one run requests. The caller enforces its own limit on the total.
 const ASKED_MAX: usize = 8_192;
+
+/// The memory that it takes to sort an element, besides the element.
+const SORTED_BYTES: usize = 96;
+
+/// A stored result of so many elements is built in bulk.
+const BUILT_ELEMENTS_MIN: usize = 4_096;
+
+/// How many items a command collects before it drops all but the first `wanted` in their order.
+pub(super) fn kept_while_sorting(wanted: usize) -> usize {
+    wanted.saturating_mul(2).max(1_024)
+}
 
 /// The name of a key or hash field, with a `*` that stands for the element.
 #[derive(Clone, Copy)]
@@ -185,29 +196,63 @@ fn number_of(text: &[u8]) -> Option<f64> {
     }
 }
 
-/// The elements at the first key. `places` selects those of a list or a sorted set, by its length.
+/// The elements of a collection. `places` selects those of a list or a sorted set, by its length.
+fn elements_of<'a>(
+    data: &'a Data,
+    places: impl Fn(usize) -> Range<usize>,
+    feed: &'a PageFeed,
+) -> Box<dyn Iterator<Item = Bytes> + 'a> {
+    match data {
+        Data::List(list) => {
+            let found = list.elements.walk(places(list.elements.len()), feed);
+            Box::new(found.map(|(_, element)| element))
+        }
+        Data::Set(set) => match set.tree() {
+            Some(tree) => Box::new(tree.walk_all(feed).map(|field| field.name)),
+            None => Box::new(set.members().cloned()),
+        },
+        Data::SortedSet(set) => {
+            let found = set.entries.walk(places(set.entries.len()), feed);
+            Box::new(found.map(|(_, (_, member))| member))
+        }
+        _ => Box::new(std::iter::empty()),
+    }
+}
+
+/// The elements at the first key. With a `LIMIT`, some that it does not select are left out.
 fn elements_at(
     call: &mut Call<'_>,
     collection: Option<Collection>,
-    places: impl Fn(usize) -> Range<usize>,
+    (options, keeps_order): (&Options<'_>, bool),
+    feed: &PageFeed,
 ) -> Result<Vec<Bytes>, Refusal> {
-    Ok(match collection {
-        Some(Collection::List) => {
-            let list = call.see::<List>(1)?.into_iter();
-            let found = list.flat_map(|it| it.elements.range(places(it.elements.len())));
-            found.map(|(_, element)| element.clone()).collect()
+    let Some(kind @ (Collection::List | Collection::Set | Collection::SortedSet)) = collection
+    else {
+        return Err(WRONG_TYPE.into());
+    };
+    let places = |length| match keeps_order {
+        true => options.places(length, options.is_descending),
+        false => 0..length,
+    };
+    // An order by other keys is not known yet.
+    let wanted = match keeps_order || options.by.is_some_and(|by| Pattern::parse(by).is_some()) {
+        true => usize::MAX,
+        false => options.places(usize::MAX, false).end,
+    };
+    let data = call.db.open(call.word(1), kind)?.into_iter();
+    let (mut elements, mut no_keys) = (Vec::new(), None);
+    for element in data.flat_map(|data| elements_of(data, places, feed)) {
+        if elements.len() >= kept_while_sorting(wanted) {
+            feed.reserve_reply(0, elements.len() * SORTED_BYTES)?;
+            options.sort(no_keys.get_or_insert_default(), &mut elements, collection)?;
+            elements.truncate(wanted);
+            // Each would keep its page in memory.
+            (elements.iter_mut()).for_each(|it| *it = Bytes::copy_from_slice(it));
         }
-        Some(Collection::Set) => {
-            let set = call.see::<Set>(1)?;
-            set.iter().flat_map(|set| set.members()).cloned().collect()
-        }
-        Some(Collection::SortedSet) => {
-            let set = call.see::<SortedSet>(1)?.into_iter();
-            let found = set.flat_map(|it| it.entries.range(places(it.entries.len())));
-            found.map(|(_, (_, member))| member.clone()).collect()
-        }
-        _ => return Err(WRONG_TYPE.into()),
-    })
+        elements.push(element);
+    }
+    feed.reserve_reply(0, elements.len() * SORTED_BYTES)?;
+    Ok(elements)
 }
 
 /// `SORT`, and `SORT_RO`, which cannot store.
@@ -218,12 +263,9 @@ fn sort(call: &mut Call<'_>) -> Outcome {
     // If the stored order is kept, only the elements within the limit are read.
     let keeps_order = options.by.is_some_and(|by| Pattern::parse(by).is_none())
         && there.flatten() != Some(Collection::Set);
-    let places = |length| match keeps_order {
-        true => options.places(length, options.is_descending),
-        false => 0..length,
-    };
+    let feed = call.db.feed();
     let mut elements = match there {
-        Some(collection) => elements_at(call, collection, places)?,
+        Some(collection) => elements_at(call, collection, (&options, keeps_order), &feed)?,
         None => Vec::new(),
     };
     let asked = call.db.missing().len();
@@ -236,6 +278,7 @@ fn sort(call: &mut Call<'_>) -> Outcome {
         true => 0..elements.len(),
         false => options.places(elements.len(), false),
     };
+    feed.reserve_reply(selected.len().saturating_mul(options.shown.len().max(1)), 0)?;
     let replies = elements.drain(selected).flat_map(|element| {
         let value = |shown: &Shown<'_>| match shown {
             Shown::Element => Some(element.clone()),
@@ -256,7 +299,13 @@ fn sort(call: &mut Call<'_>) -> Outcome {
     };
     let count = replies.len();
     let elements = replies.into_iter().map(Option::unwrap_or_default);
-    call.db.rebuild(target, "RPUSH", elements.collect())?;
+    if options.shown.is_empty() && count >= BUILT_ELEMENTS_MIN {
+        let elements = Tree::built(elements, &feed);
+        call.db.put(target, List { elements });
+    } else {
+        // This checks the size of each value, and keeps a short list in one record.
+        call.db.rebuild(target, "RPUSH", elements.collect())?;
+    }
     call.notify_stored(target, Change::List, "sortstore");
     count_of(count)
 }

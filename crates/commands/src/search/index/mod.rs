@@ -110,7 +110,7 @@ impl Form for Index {
         out.freeze()
     }
 
-    fn detach(&mut self) {
+    fn detach(&mut self, _feed: &crate::btree::PageFeed) {
         self.terms.detach();
         self.rows.detach();
         self.vectors.detach();

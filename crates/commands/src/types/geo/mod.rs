@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use self::grid::Place;
 use crate::args::SYNTAX_ERROR;
+use crate::btree::PageFeed;
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::types::zset::{Scored, SortedSet, sort_key_of_score, zadd};
@@ -17,13 +18,17 @@ use crate::{Args, Refusal, Reply};
 
 impl SortedSet {
     /// The members in a half-open range of scores.
-    fn within(&self, scores: &Range<f64>) -> impl Iterator<Item = &Scored> {
+    fn within<'a>(
+        &'a self,
+        scores: Range<f64>,
+        feed: &'a PageFeed,
+    ) -> impl Iterator<Item = Scored> {
         let before = |end: f64| {
             self.entries
                 .count_before(&sort_key_of_score(end).to_be_bytes())
         };
         let within = before(scores.start)..before(scores.end);
-        self.entries.range(within).map(|(_, entry)| entry)
+        self.entries.walk(within, feed).map(|(_, entry)| entry)
     }
 }
 

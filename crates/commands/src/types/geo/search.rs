@@ -6,8 +6,10 @@ use super::grid::{Place, scores_around};
 use super::polygon::Polygon;
 use super::{distance_reply, place_at, place_reply, unit_at};
 use crate::args::SYNTAX_ERROR;
+use crate::btree::PageFeed;
 use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
+use crate::types::sort::kept_while_sorting;
 use crate::types::zset::SortedSet;
 use crate::{Args, Change, Flags, Refusal, Reply, options};
 
@@ -275,40 +277,52 @@ impl Search {
         }
     }
 
-    /// The matching members in the requested order.
-    fn hits(&self, set: &SortedSet) -> Vec<Hit> {
-        let (center, cells) = match (self.center, self.shape, &self.polygon) {
-            (Some(center), Some(shape), _) => (center, scores_around(center, shape.reach_m())),
-            (Some(center), _, Some(polygon)) => (center, polygon.scores()),
-            _ => return Vec::new(),
+    /// The matching members in the order of their cells.
+    fn near<'a>(&'a self, set: &'a SortedSet, feed: &'a PageFeed) -> impl Iterator<Item = Hit> {
+        let cells = match (self.center, self.shape, &self.polygon) {
+            (Some(center), Some(shape), _) => scores_around(center, shape.reach_m()),
+            (Some(_), _, Some(polygon)) => polygon.scores(),
+            _ => Vec::new(),
         };
-        let distance = |place| match &self.polygon {
+        let distance = |center: Place, place| match &self.polygon {
             Some(polygon) => polygon.contains(place).then(|| center.distance(place)),
             None => self.shape?.distance(center, place),
         };
-        let near = cells.iter().flat_map(|scores| set.within(scores));
-        let near = near.filter_map(|(score, member)| {
-            let place = Place::of_score(*score);
+        let near = cells.into_iter().flat_map(|it| set.within(it, feed));
+        near.filter_map(move |(score, member)| {
+            let place = Place::of_score(score);
             Some(Hit {
-                member: member.clone(),
-                score: *score,
+                distance_m: distance(self.center?, place)?,
+                // It would keep its page in memory.
+                member: Bytes::copy_from_slice(&member),
+                score,
                 place,
-                distance_m: distance(place)?,
             })
-        });
+        })
+    }
+
+    /// The matching members in the requested order.
+    fn hits(&self, set: &SortedSet, feed: &PageFeed) -> Vec<Hit> {
         let count = self.count.unwrap_or(usize::MAX);
-        let mut hits: Vec<Hit> = match self.any {
-            true => near.take(count).collect(),
-            false => near.collect(),
-        };
         // `COUNT` without `ANY` implies ascending order.
         let is_sorted = self.count.is_some() && !self.any;
-        match self.is_descending.or(is_sorted.then_some(false)) {
-            Some(false) => hits.sort_by(|one, other| one.distance_m.total_cmp(&other.distance_m)),
-            Some(true) => hits.sort_by(|one, other| other.distance_m.total_cmp(&one.distance_m)),
-            None => {}
+        let keep_first = |hits: &mut Vec<Hit>| {
+            let by_distance = |one: &Hit, other: &Hit| one.distance_m.total_cmp(&other.distance_m);
+            match self.is_descending.or(is_sorted.then_some(false)) {
+                Some(false) => hits.sort_by(by_distance),
+                Some(true) => hits.sort_by(|one, other| by_distance(other, one)),
+                None => {}
+            }
+            hits.truncate(count);
+        };
+        let (mut hits, most) = (Vec::new(), if self.any { count } else { usize::MAX });
+        for hit in self.near(set, feed).take(most) {
+            if hits.len() >= kept_while_sorting(count) {
+                keep_first(&mut hits);
+            }
+            hits.push(hit);
         }
-        hits.truncate(count);
+        keep_first(&mut hits);
         hits
     }
 
@@ -336,18 +350,26 @@ fn search(call: &mut Call<'_>, kind: Kind) -> Outcome {
     call.db.see::<SortedSet>(key)?;
     let search = Search::parse(call, kind, key)?;
     let unit_m = search.shape.map_or(1.0, |shape| shape.unit_m);
-    let set = call.db.see::<SortedSet>(key)?;
-    let hits = set.map_or_else(Vec::new, |set| search.hits(set));
+    let (none, feed) = (SortedSet::default(), call.db.feed());
+    let set = call.db.see::<SortedSet>(key)?.unwrap_or(&none);
     let Some(target) = &search.target else {
+        let hits = search.hits(set, &feed);
+        let options = [search.with_distance, search.with_score, search.with_place];
+        let strings = 1 + 2 * options.into_iter().filter(|it| *it).count();
+        feed.reserve_reply(strings * hits.len(), 0)?;
         let replies = hits.into_iter().map(|hit| search.reply(hit, unit_m));
         return Ok(Reply::Array(replies.collect()));
     };
-    let count = hits.len();
-    let entries = hits.into_iter().map(|hit| match search.stores_distances {
+    let entry = |hit: Hit| match search.stores_distances {
         true => (hit.distance_m / unit_m, hit.member),
         false => (hit.score, hit.member),
-    });
-    call.db.put(target, SortedSet::of(entries.collect()));
+    };
+    let result = match search.count {
+        Some(_) => SortedSet::of(search.hits(set, &feed).into_iter().map(entry), &feed),
+        None => SortedSet::of(search.near(set, &feed).map(entry), &feed),
+    };
+    let count = result.entries.len();
+    call.db.put(target, result);
     let event = if kind.is_search() {
         "geosearchstore"
     } else {

@@ -15,7 +15,7 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::btree::pages::{Location, Opened, PageWriter, Sizes};
-use crate::btree::{Entry, Profile, Tree, cmp_numbered};
+use crate::btree::{Entry, PageFeed, Profile, Tree, cmp_numbered};
 use crate::fields::{self, Field};
 use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
 
@@ -261,6 +261,34 @@ impl Expiring {
         self.remove_entry(name, at_ms)
     }
 
+    /// Removes many fields, unless they have expired at this time. Returns their number.
+    pub(super) fn remove_all(&mut self, names: &[Bytes], now_ms: u64, feed: &PageFeed) -> usize {
+        let mut sort_keys = Vec::new();
+        let mut is_removed = |name: &[u8], at_ms| {
+            if at_ms > now_ms {
+                self.first_ms.take_if(|first_ms| *first_ms == at_ms);
+                self.last_ms.take_if(|last_ms| *last_ms == at_ms);
+                sort_keys.push(sort_key_of(at_ms, name));
+            }
+            at_ms > now_ms
+        };
+        match &mut self.index {
+            Index::Map(index) => {
+                for name in names {
+                    if index.get(name).is_some_and(|it| is_removed(name, *it)) {
+                        index.remove(name);
+                    }
+                }
+            }
+            Index::Tree(index) => {
+                let names = fields::sort_keys_of(names);
+                index.take_out_all(names, feed, |it| is_removed(&it.name, time_in(it)));
+            }
+        }
+        sort_keys.sort_unstable();
+        (self.entries).take_out_all(sort_keys.into_iter(), feed, |_| true)
+    }
+
     fn unindex(&mut self, name: &[u8]) -> Option<u64> {
         match &mut self.index {
             Index::Map(index) => index.remove(name),
@@ -332,7 +360,18 @@ impl Expiring {
     }
 
     /// A copy of the fields that have not expired, which shares no pages.
-    pub(super) fn copy(&self, now_ms: u64) -> Expiring {
-        Expiring::of(Tree::of(self.live(now_ms).cloned()))
+    pub(super) fn copy(&self, now_ms: u64, feed: &PageFeed) -> Expiring {
+        let live = self.entries.walk(self.live_places(now_ms), feed);
+        let entries = Tree::built(live.map(|(_, field)| field), feed);
+        let (Index::Tree(index), true) = (&self.index, entries.is_long()) else {
+            return Expiring::of(entries);
+        };
+        let live = index.walk_all(feed).filter(|it| time_in(it) > now_ms);
+        Expiring {
+            entries,
+            index: Index::Tree(Tree::built(live, feed)),
+            first_ms: None,
+            last_ms: None,
+        }
     }
 }

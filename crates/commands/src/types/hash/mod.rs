@@ -35,6 +35,7 @@ use bytes::{Bytes, BytesMut};
 use self::expiring::{Expiring, Timed};
 use self::times::FieldTimes;
 use crate::btree::pages::{Opened, PageWriter, Sizes, paged, whole};
+use crate::btree::{MANY_ENTRIES_MIN, PageFeed};
 use crate::fields::{Fields, cursor_of};
 use crate::types::keys::PACKED_FIELDS_MAX;
 use crate::value::{Data, Form, within_data};
@@ -95,10 +96,10 @@ impl Form for Hash {
         times.before(&[&head, &encoded, &persistent])
     }
 
-    fn detach(&mut self) {
-        self.persistent.detach();
+    fn detach(&mut self, feed: &PageFeed) {
+        self.persistent.detach(feed);
         if let Some(expiring) = &mut self.expiring {
-            **expiring = expiring.copy(self.now_ms);
+            **expiring = expiring.copy(self.now_ms, feed);
         }
     }
 
@@ -205,6 +206,16 @@ impl Hash {
         }
     }
 
+    /// Removes fields, and returns how many existed.
+    fn remove_all(&mut self, names: &[Bytes], feed: &PageFeed) -> usize {
+        if names.len() < MANY_ENTRIES_MIN {
+            return names.iter().filter(|name| self.remove(name)).count();
+        }
+        let expiring = self.expiring.as_mut();
+        let expiring = expiring.map_or(0, |it| it.remove_all(names, self.now_ms, feed));
+        expiring + self.persistent.remove_all(names, feed)
+    }
+
     /// Removes fields that have expired by this time, reading up to `most`. Returns their number.
     pub(crate) fn purge(&mut self, by_ms: u64, most: usize, copied_max: usize) -> usize {
         let by_ms = by_ms.min(self.now_ms);
@@ -238,6 +249,40 @@ impl Hash {
             }
         };
         places.into_iter().filter_map(at)
+    }
+
+    /// As [`Hash::at`], and without the values unless they are wanted. Many fields are read in the
+    /// order of their trees, and copied out of their pages.
+    fn pick(&self, places: Vec<usize>, has_values: bool, feed: &PageFeed) -> Vec<(Bytes, Bytes)> {
+        let copy = |name: &Bytes, value: &Bytes| {
+            let value = if has_values { &value[..] } else { &[] };
+            (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value))
+        };
+        let tree = self.persistent.tree_for(places.len());
+        let expiring = self.expiring.as_ref().map(|it| it.entries());
+        if places.len() < MANY_ENTRIES_MIN || tree.is_none() && expiring.is_none() {
+            let fields = self.at(places);
+            return fields.map(|it| (it.0.clone(), it.1.clone())).collect();
+        }
+        let live = self.expiring.as_ref().map(|it| it.live_places(self.now_ms));
+        let live = live.unwrap_or_default();
+        let (mut timed, mut others): (Vec<_>, Vec<_>) =
+            places.iter().partition(|place| **place < live.len());
+        timed.iter_mut().for_each(|place| *place += live.start);
+        let timed = expiring.map(|it| it.pick(&timed, feed, |_, it| copy(&it.name, &it.value)));
+        let others: Box<dyn Iterator<Item = _>> = match tree {
+            Some(tree) => {
+                others.iter_mut().for_each(|place| *place -= live.len());
+                Box::new(tree.pick(&others, feed, |_, it| copy(&it.name, &it.value)))
+            }
+            None => Box::new(self.at(others).map(|it| (it.0.clone(), it.1.clone()))),
+        };
+        let (mut timed, mut others) = (timed.into_iter().flatten(), others);
+        let next = |place| match place < live.len() {
+            true => timed.next(),
+            false => others.next(),
+        };
+        places.into_iter().filter_map(next).collect()
     }
 
     /// Some fields from a cursor on, and the next cursor. A field's cursor depends only on its

@@ -99,10 +99,9 @@ fn hexists(call: &mut Call<'_>) -> Outcome {
 
 fn hdel(call: &mut Call<'_>) -> Outcome {
     let fields = call.rest(2);
-    let mut removed = 0;
-    if let Some(hash) = call.edit::<Hash>(1)? {
-        removed = fields.iter().filter(|field| hash.remove(field)).count();
-    }
+    let feed = call.db.feed();
+    let hash = call.edit::<Hash>(1)?;
+    let removed = hash.map_or(0, |hash| hash.remove_all(fields, &feed));
     call.changed_by(removed, "hdel")
 }
 
@@ -144,11 +143,12 @@ fn hrandfield(call: &mut Call<'_>) -> Outcome {
     }
     let words = call.len();
     let mut random = call.db.random().split();
+    let (feed, strings) = (call.db.feed(), 1 + usize::from(are_values_wanted));
     let hash = call.see::<Hash>(1)?;
-    let places = draw.places(hash.map_or(0, Hash::len), &mut random);
-    let drawn = hash.map(|hash| hash.at(places)).into_iter().flatten();
-    let drawn =
-        drawn.map(|(field, value)| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone())));
+    let places = draw.places(hash.map_or(0, Hash::len), strings, &mut random, &feed)?;
+    let drawn = hash.map(|hash| hash.pick(places, are_values_wanted, &feed));
+    let drawn = drawn.unwrap_or_default().into_iter();
+    let drawn = drawn.map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value)));
     Ok(match words {
         2 => drawn.map(|(field, _)| field).next().unwrap_or(Reply::Nil),
         3 => Reply::Array(drawn.map(|(field, _)| field).collect()),

@@ -1,13 +1,12 @@
 //! Deleting entries with regard to the consumer groups that refer to them: `XDELEX`, `XACKDEL`, and
 //! trimming with `DELREF` or `ACKED`.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 
 use super::entries::ids;
 use super::{Id, Stream};
 use crate::args::SYNTAX_ERROR;
+use crate::btree::{PageFeed, Removals};
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::{Args, Refusal, Reply};
@@ -66,44 +65,45 @@ impl Stream {
     }
 
     /// Removes the first `count` entries from all pending entries lists.
-    pub(super) fn forget_oldest(&mut self, count: usize) {
+    pub(super) fn forget_oldest(&mut self, count: usize, feed: &PageFeed) {
         let last = count.checked_sub(1).and_then(|at| self.entries.get(at));
         let (Some(&(last, _)), first) = (last, self.first()) else {
             return;
         };
         for group in self.groups.values_mut() {
-            let ids = group.pending.since(first, None).map(|pending| pending.id);
-            let ids = ids.take_while(|id| *id <= last);
-            let ids = ids.filter(|id| self.entries.find(&id.sort_key()).is_some());
-            for id in ids.collect::<Vec<Id>>() {
-                group.pending.remove(id);
-            }
+            let mut entries = self.entries.cursor(feed);
+            let exists = |id: Id| entries.seek(&id.sort_key()).1.is_some();
+            group.pending.remove_between((first, last), exists, feed);
         }
     }
 
     /// Removes up to `count` entries that all groups have acknowledged, among the first `end`.
     /// Returns their number.
-    pub(super) fn trim_acknowledged(&mut self, count: usize, end: usize) -> usize {
+    pub(super) fn trim_acknowledged(&mut self, count: usize, end: usize, feed: &PageFeed) -> usize {
         let read_by_all = self.groups.values().map(|group| group.last).min();
         let unread = read_by_all.and_then(Id::next);
         let end = unread.map_or(end, |id| end.min(self.entries.count_before(&id.sort_key())));
-        let (mut runs, mut removed, mut start): (Vec<Range<usize>>, _, _) = (Vec::new(), 0, 0);
+        let lists = self.groups.values().map(|group| group.pending.by_id());
+        let lists = lists.filter(|list| !list.is_empty());
+        let mut lists = Vec::from_iter(lists.map(|list| list.cursor(feed)));
+        let mut is_pending = |id: Id| {
+            let mut lists = lists.iter_mut();
+            lists.any(|list| list.seek(&id.sort_key()).1.is_some())
+        };
+        let (mut removals, mut start) = (Removals::default(), 0);
         // The window doubles, so that missing pages are asked for in few rounds.
-        while removed < count && start < end && !self.is_short_of_pages() {
-            let window = start..end.min(start + (count - removed).max(start));
+        while removals.len() < count && start < end && !feed.is_in_vain() {
+            let wanted = count - removals.len();
+            let window = start..end.min(start + wanted.max(start));
             start = window.end;
-            let entries = self.entries.range(window);
-            let free = entries.filter(|(_, (id, _))| !self.is_referenced(*id));
-            for (place, _) in free.take(count - removed) {
-                match runs.last_mut().filter(|run| run.end == place) {
-                    Some(run) => run.end += 1,
-                    None => runs.push(place..place + 1),
-                }
-                removed += 1;
+            let entries = self.entries.walk(window, feed);
+            let free = entries.filter(|(_, (id, _))| !is_pending(*id));
+            for (place, entry) in free.take(wanted) {
+                removals.add(place, &entry);
             }
         }
-        runs.into_iter().rev().for_each(|run| self.entries.cut(run));
-        removed
+        drop(lists);
+        self.entries.remove_all(removals, feed)
     }
 }
 

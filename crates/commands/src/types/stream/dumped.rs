@@ -68,7 +68,7 @@ fn dumped_group(name: &Bytes, group: &Group) -> rdb::Group {
         seen_ms: it.seen_ms,
         active_ms: it.active_ms,
     });
-    let owned = group.pending.since(Id::ZERO, None);
+    let owned = group.pending.by_id().iter().cloned();
     let owned = owned.filter(|pending| pending.consumer.is_some());
     let mut released = group.pending.released();
     released.sort_by_key(|pending| pending.delivered_ms);

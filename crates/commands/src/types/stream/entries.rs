@@ -6,6 +6,7 @@ use super::deletion::References;
 use super::producers::Identity;
 use super::{Id, Stream, entry_reply};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
+use crate::btree::{MANY_ENTRIES_MIN, PageFeed};
 use crate::call::{Call, Outcome, count_of};
 use crate::options::XREAD;
 use crate::spec::{Spec, commands};
@@ -180,7 +181,7 @@ fn options(words: &[Bytes], is_add: bool) -> Result<Options, Refusal> {
 
 impl Stream {
     /// Removes the oldest entries and returns their number.
-    fn trim(&mut self, trim: &Trim) -> usize {
+    fn trim(&mut self, trim: &Trim, feed: &PageFeed) -> usize {
         let surplus = match trim.keep {
             Keep::Newest(length) => self.entries.len().saturating_sub(length),
             Keep::From(id) => self.entries.count_before(&id.sort_key()),
@@ -190,7 +191,8 @@ impl Stream {
                 Keep::Newest(_) => self.entries.len(),
                 Keep::From(_) => surplus,
             };
-            return self.trim_acknowledged(surplus, end.min(trim.limit.unwrap_or(end)));
+            let end = end.min(trim.limit.unwrap_or(end));
+            return self.trim_acknowledged(surplus, end, feed);
         }
         let average_bytes = self.entries.bytes() / self.entries.len().max(1);
         let block = (BLOCK_BYTES / average_bytes.max(1)).clamp(1, BLOCK);
@@ -202,7 +204,7 @@ impl Stream {
             None => surplus,
         };
         if trim.references == References::Deleted {
-            self.forget_oldest(removed);
+            self.forget_oldest(removed, feed);
         }
         self.entries.cut(0..removed);
         removed
@@ -256,6 +258,7 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
     let checked = identity.iter().try_for_each(Identity::check);
     checked.map_err(|why| call.db.over_limit(why))?;
     let now_ms = call.db.now_ms();
+    let trim = options.trim.map(|trim| (trim, call.db.feed()));
     let stream = call.fill::<Stream>(1)?;
     if let (Some(identity), Some(producers)) = (&identity, &mut stream.producers)
         && let Some(id) = producers.find(identity, now_ms)
@@ -278,7 +281,7 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
         .insert(stream.entries.len(), (id, fields.to_vec()));
     (stream.last, stream.is_made) = (id, true);
     stream.added += 1;
-    let is_trimmed = options.trim.is_some_and(|trim| stream.trim(&trim) > 0);
+    let is_trimmed = trim.is_some_and(|(trim, feed)| stream.trim(&trim, &feed) > 0);
     call.changed(1, "xadd");
     if is_trimmed {
         call.changed(1, "xtrim");
@@ -287,11 +290,11 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xtrim(call: &mut Call<'_>) -> Outcome {
-    let options = options(call.words, false)?;
+    let (options, feed) = (options(call.words, false)?, call.db.feed());
     let (Some(stream), Some(trim)) = (call.edit::<Stream>(1)?, &options.trim) else {
         return count_of(0);
     };
-    let removed = stream.trim(trim);
+    let removed = stream.trim(trim, &feed);
     call.changed_by(removed, "xtrim")
 }
 
@@ -337,12 +340,24 @@ fn xrevrange(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xdel(call: &mut Call<'_>) -> Outcome {
-    let words = call.rest(2);
+    let (words, feed) = (call.rest(2), call.db.feed());
     let Some(stream) = call.edit::<Stream>(1)? else {
         return count_of(0);
     };
-    let ids = ids(words)?;
-    let removed = ids.into_iter().filter(|id| stream.delete(*id)).count();
+    let mut ids = ids(words)?;
+    let removed = if ids.len() < MANY_ENTRIES_MIN {
+        ids.into_iter().filter(|id| stream.delete(*id)).count()
+    } else {
+        ids.sort_unstable();
+        let (sort_keys, greatest) = (
+            ids.iter().map(|id| id.sort_key()),
+            &mut stream.greatest_deleted,
+        );
+        (stream.entries).take_out_all(sort_keys, &feed, |(id, _)| {
+            *greatest = (*id).max(*greatest);
+            true
+        })
+    };
     call.changed_by(removed, "xdel")
 }
 

@@ -6,6 +6,7 @@ use super::entries::{bound, id, ids, read_reply, reading};
 use super::release::{claim_idle, with_history};
 use super::{Group, Id, Pending, Stream, entry_reply};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
+use crate::btree::PageFeed;
 use crate::call::{Call, Outcome, count_of, flag};
 use crate::spec::{Spec, commands};
 use crate::{Args, Refusal, Reply, integer};
@@ -158,6 +159,7 @@ fn xgroup(call: &mut Call<'_>) -> Outcome {
             (Reply::Integer(1), NEW_CONSUMER)
         }
         _ => {
+            let feed = call.db.feed();
             let stream = call.edit::<Stream>(2)?.ok_or(NEEDS_KEY)?;
             let group = stream.groups.get_mut(name);
             let group = group.filter(|group| group.consumers.contains(&consumer));
@@ -165,7 +167,7 @@ fn xgroup(call: &mut Call<'_>) -> Outcome {
                 return flag(false);
             };
             group.consumers.take_out(&consumer);
-            let pending = group.pending.remove_all_of(&consumer);
+            let pending = group.pending.remove_all_of(&consumer, &feed);
             (Reply::length(pending), "xgroup-delconsumer")
         }
     };
@@ -222,6 +224,7 @@ fn deliver_again(
     after: Id,
     count: usize,
     now_ms: u64,
+    feed: &PageFeed,
 ) -> Vec<Reply> {
     let Some(mut group) = stream.groups.remove(name) else {
         return Vec::new();
@@ -230,7 +233,7 @@ fn deliver_again(
     let own = after
         .next()
         .into_iter()
-        .flat_map(|first| group.pending.since(first, Some(consumer)));
+        .flat_map(|first| group.pending.since(first, Some(consumer), feed));
     let own: Vec<Pending> = own.take(count).collect();
     let mut replies = Vec::new();
     for mut pending in own {
@@ -275,7 +278,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
             word => Some(id(word)?),
         });
     }
-    let now_ms = call.db.now_ms();
+    let (now_ms, feed) = (call.db.now_ms(), call.db.feed());
     let mut read = Vec::new();
     for (key, after) in reading.keys.iter().zip(after) {
         let Some(stream) = call.db.edit::<Stream>(key)? else {
@@ -290,13 +293,13 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
         let replies = match (after, reading.idle_ms) {
             (None, None) => deliver(stream, who, count, reading.needs_no_ack, now_ms),
             (None, Some(idle_ms)) => {
-                let mut replies = claim_idle(stream, who, (count, idle_ms), now_ms);
+                let mut replies = claim_idle(stream, who, (count, idle_ms), now_ms, &feed);
                 let left = count - replies.len();
                 let new = deliver(stream, who, left, reading.needs_no_ack, now_ms);
                 replies.extend(new.into_iter().map(|entry| with_history(entry, 0, 0)));
                 replies
             }
-            (Some(after), _) => deliver_again(stream, who, after, count, now_ms),
+            (Some(after), _) => deliver_again(stream, who, after, count, now_ms, &feed),
         };
         let is_read = after.is_some() || !replies.is_empty();
         if is_new {
@@ -346,7 +349,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         wanted = Some((first, last, count));
     }
     let consumer = call.rest(at + 3).first();
-    let now_ms = call.db.now_ms();
+    let (now_ms, feed) = (call.db.now_ms(), call.db.feed());
     let group = named_group(call)?;
     let Some((first, last, count)) = wanted else {
         let Some((first, last)) = group.pending.ends() else {
@@ -376,7 +379,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
     };
     let pending = group
         .pending
-        .since(first, consumer.map(|name| &name[..]))
+        .since(first, consumer.map(|name| &name[..]), &feed)
         .take_while(|pending| pending.id <= last)
         .filter(|pending| pending.is_idle_for(idle_ms, now_ms));
     let pending = pending.take(count).map(|pending| {
@@ -543,10 +546,11 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
     }
     let mut group = named_group(call)?.clone();
     let must_store = group.record_poll(&claim.consumer, now_ms);
+    let feed = call.db.feed();
     let looked_at = count.saturating_mul(LOOKED_AT);
     let candidates = group
         .pending
-        .since(first, None)
+        .since(first, None, &feed)
         .take(looked_at.saturating_add(1));
     let mut candidates = candidates.collect::<Vec<Pending>>().into_iter();
     let (mut replies, mut gone) = (Vec::new(), Vec::new());

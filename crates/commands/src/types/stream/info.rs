@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::groups::no_such_group;
 use super::{Group, Id, Stream, entry_reply};
+use crate::btree::PageFeed;
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 use crate::{Args, Reply};
@@ -54,10 +55,15 @@ fn head(stream: &Stream, now_ms: u64) -> Vec<(&'static str, Reply)> {
     fields
 }
 
-fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -> Reply {
+fn whole_group(
+    stream: &Stream,
+    (name, group): (&Bytes, &Group),
+    count: usize,
+    feed: &PageFeed,
+) -> Reply {
     let pending = group
         .pending
-        .since(Id::ZERO, None)
+        .since(Id::ZERO, None, feed)
         .take(count)
         .map(|pending| {
             Reply::Array(vec![
@@ -70,7 +76,7 @@ fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -
     let consumers = group.consumers.iter().map(|(name, consumer)| {
         let own = group
             .pending
-            .since(Id::ZERO, Some(name))
+            .since(Id::ZERO, Some(name), feed)
             .take(count)
             .map(|pending| {
                 Reply::Array(vec![
@@ -119,7 +125,7 @@ fn stream_info(call: &mut Call<'_>) -> Outcome {
         }
         _ => return Err(call.spec.wrong_options(call.word(1))),
     };
-    let now_ms = call.db.now_ms();
+    let (now_ms, feed) = (call.db.now_ms(), call.db.feed());
     let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
     let mut told = head(stream, now_ms);
     match full {
@@ -132,7 +138,7 @@ fn stream_info(call: &mut Call<'_>) -> Outcome {
             let entries = stream.entries.iter().take(count);
             let entries = entries.map(|(id, fields)| entry_reply(*id, fields));
             let groups = stream.groups.iter();
-            let groups = groups.map(|group| whole_group(stream, group, count));
+            let groups = groups.map(|group| whole_group(stream, group, count, &feed));
             told.extend([
                 ("entries", Reply::Array(entries.collect())),
                 ("groups", Reply::Array(groups.collect())),

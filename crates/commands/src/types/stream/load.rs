@@ -18,17 +18,20 @@ use bytes::Bytes;
 use super::producers::{DURATION_S_MAX, Identity, PER_PRODUCER_MAX};
 use super::{Consumer, Id, Pending, Stream, digits};
 use crate::Reply;
+use crate::btree::PageFeed;
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
 
 fn xload(call: &mut Call<'_>) -> Outcome {
     let (what, arguments) = (call.word(2), call.rest(3));
-    apply(call.fill::<Stream>(1)?, what, arguments).ok_or("ERR the stream's state is not valid")?;
+    let feed = call.db.feed();
+    apply(call.fill::<Stream>(1)?, what, arguments, &feed)
+        .ok_or("ERR the stream's state is not valid")?;
     call.changed(1, "xsetid");
     Ok(Reply::Ok)
 }
 
-fn apply(stream: &mut Stream, what: &[u8], arguments: &[Bytes]) -> Option<()> {
+fn apply(stream: &mut Stream, what: &[u8], arguments: &[Bytes], feed: &PageFeed) -> Option<()> {
     let id = |word: &Bytes| Id::of_word(word, 0);
     let number = |word: &Bytes| digits(str::from_utf8(word).ok()?);
     match (what, arguments) {
@@ -65,7 +68,7 @@ fn apply(stream: &mut Stream, what: &[u8], arguments: &[Bytes]) -> Option<()> {
         }
         (b"RELEASED", [group, entry, deliveries]) => {
             let group = stream.groups.get_mut(group)?;
-            group.pending.release(id(entry)?, number(deliveries)?);
+            group.pending.release(id(entry)?, number(deliveries)?, feed);
         }
         (b"PRODUCERS", [duration_s, per_producer, added, duplicates]) => {
             let within = |word, most| number(word).filter(|it| (1..=most).contains(it));

@@ -36,7 +36,7 @@ use self::pending::{Pending, PendingList};
 use self::producers::Producers;
 use crate::Reply;
 use crate::btree::pages::{Location, Opened, PageWriter, TREES_MAX, paged, whole};
-use crate::btree::{Entry, Profile, Tree, cmp_numbered};
+use crate::btree::{Entry, PageFeed, Profile, Tree, cmp_numbered};
 use crate::part::{
     measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
 };
@@ -255,12 +255,14 @@ impl Form for Stream {
         out.freeze()
     }
 
-    fn detach(&mut self) {
-        self.entries.detach();
-        self.producers.iter_mut().for_each(|it| it.index.detach());
+    fn detach(&mut self, feed: &PageFeed) {
+        self.entries = self.entries.copy(feed);
+        if let Some(producers) = &mut self.producers {
+            producers.index = producers.index.copy(feed);
+        }
         for group in self.groups.values_mut() {
-            group.consumers.detach();
-            group.pending.detach();
+            group.consumers = group.consumers.copy(feed);
+            group.pending = group.pending.copy(feed);
         }
     }
 

@@ -26,7 +26,7 @@ use bytes::{Bytes, BytesMut};
 use super::index::Indexed;
 use super::{Id, NUMBERS_BYTES};
 use crate::btree::pages::{Location, Opened, PageWriter};
-use crate::btree::{Entry, Tree};
+use crate::btree::{Entry, PageFeed, Removals, Sorter, Tree};
 use crate::part::{
     part_bytes, put_number, put_part, read_number, read_part, take_number, take_part,
 };
@@ -42,6 +42,9 @@ const HIGH: u64 = 1 << 63;
 
 /// The prefix of released entries in the tree by consumer. No name is encoded with a padded length.
 const NO_CONSUMER: [u8; 2] = [0x80, 0];
+
+/// If most entries are removed, a list is built again of up to so many that stay.
+const REBUILT_ENTRIES_MAX: usize = 16 * 1024;
 
 /// The largest delivery count, which `XNACK FATAL` sets.
 pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
@@ -165,6 +168,34 @@ fn reindex(
     }
 }
 
+/// Entries to remove from each tree of a list.
+struct Removed<'a> {
+    by_id: Removals,
+    by_consumer: Sorter<'a, Indexed<false>>,
+    by_time: Sorter<'a, Indexed<false>>,
+}
+
+impl<'a> Removed<'a> {
+    fn new(feed: &'a PageFeed) -> Removed<'a> {
+        Removed {
+            by_id: Removals::default(),
+            by_consumer: Sorter::new(feed),
+            by_time: Sorter::new(feed),
+        }
+    }
+
+    /// Adds the next entry by ID, and for those of the two indexes that need it.
+    fn add(&mut self, place: usize, pending: &Pending, (by_consumer, by_time): (bool, bool)) {
+        self.by_id.add(place, pending);
+        if by_consumer {
+            self.by_consumer.push(pending.by_consumer());
+        }
+        if by_time {
+            self.by_time.push(pending.by_time());
+        }
+    }
+}
+
 /// The pending entries of one group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingList {
@@ -215,14 +246,16 @@ impl PendingList {
     }
 
     /// The tree by time, which is built if the list does not have it.
-    fn by_time(&mut self) -> &Tree<Indexed<false>> {
-        let build = || Tree::sorted(self.by_id.iter().map(Pending::by_time));
-        self.by_time.get_or_insert_with(build)
+    fn by_time(&mut self, feed: &PageFeed) -> &Tree<Indexed<false>> {
+        self.by_time.get_or_insert_with(|| {
+            let entries = self.by_id.walk_all(feed).map(|one| one.by_time());
+            Tree::built(Sorter::of(entries, feed).sorted(), feed)
+        })
     }
 
     /// Adds or replaces an entry as the last of the released ones.
-    pub(super) fn release(&mut self, id: Id, deliveries: u64) {
-        let index = self.by_time();
+    pub(super) fn release(&mut self, id: Id, deliveries: u64, feed: &PageFeed) {
+        let index = self.by_time(feed);
         let last = index.count_before(&HIGH.to_be_bytes()).checked_sub(1);
         let last = last.and_then(|place| index.get(place)?.0.first_chunk().copied());
         self.put(Pending {
@@ -235,8 +268,8 @@ impl PendingList {
 
     /// The ids of the released entries in the order of their release, then those of the entries
     /// that were delivered up to this time, oldest first.
-    pub(super) fn delivered_by(&mut self, at_ms: u64) -> impl Iterator<Item = Id> {
-        let index = self.by_time();
+    pub(super) fn delivered_by(&mut self, at_ms: u64, feed: &PageFeed) -> impl Iterator<Item = Id> {
+        let index = self.by_time(feed);
         let end = index.count_before(&((at_ms | HIGH).saturating_add(1)).to_be_bytes());
         index.range(0..end).filter_map(|(_, entry)| entry.id())
     }
@@ -258,9 +291,9 @@ impl PendingList {
     }
 
     /// Removes a consumer's entries and returns their number.
-    pub(super) fn remove_all_of(&mut self, consumer: &[u8]) -> usize {
+    pub(super) fn remove_all_of(&mut self, consumer: &[u8], feed: &PageFeed) -> usize {
         let before = self.len();
-        let Some(index) = &mut self.by_consumer else {
+        let Some(index) = &self.by_consumer else {
             let others = self
                 .by_id
                 .iter()
@@ -269,29 +302,67 @@ impl PendingList {
             return before - self.len();
         };
         let places = index.places_of(&prefix_of(Some(consumer)), Id::ZERO);
-        if 2 * places.len() >= before {
+        if before.saturating_sub(places.len()) <= places.len().min(REBUILT_ENTRIES_MAX) {
             // At most half of the entries stay, so rebuild the list from them.
             let others = index
                 .range(0..places.start)
                 .chain(index.range(places.end..before));
             let mut ids: Vec<Id> = others.filter_map(|(_, owned)| owned.id()).collect();
             ids.sort_unstable();
-            *self = PendingList::of(ids.into_iter().filter_map(|id| self.get(id)));
+            *self = PendingList::of(self.find_all(ids.into_iter(), feed).map(|(_, one)| one));
         } else {
-            for id in index
-                .range(places.clone())
-                .filter_map(|(_, owned)| owned.id())
-            {
-                let removed = self.by_id.take_out(&id.sort_key());
-                reindex(
-                    &mut self.by_time,
-                    Pending::by_time,
-                    (removed.as_ref(), None),
-                );
+            let ids = index.walk(places.clone(), feed);
+            let mut removed = Removed::new(feed);
+            for (place, one) in self.find_all(ids.filter_map(|(_, owned)| owned.id()), feed) {
+                removed.add(place, &one, (false, self.by_time.is_some()));
             }
-            index.cut(places.clone());
+            self.remove_all(removed, feed);
+            (self.by_consumer.iter_mut()).for_each(|index| index.cut(places.clone()));
         }
         places.len()
+    }
+
+    /// The entries with these ascending IDs, and their positions.
+    fn find_all<'a>(
+        &'a self,
+        ids: impl Iterator<Item = Id>,
+        feed: &'a PageFeed,
+    ) -> impl Iterator<Item = (usize, Pending)> {
+        let mut cursor = self.by_id.cursor(feed);
+        ids.filter_map(move |id| {
+            let (place, found) = cursor.seek(&id.sort_key());
+            Some((place, found?))
+        })
+    }
+
+    /// Removes the entries from one ID to another that `is_removed` accepts, in that order.
+    pub(super) fn remove_between(
+        &mut self,
+        (first, last): (Id, Id),
+        mut is_removed: impl FnMut(Id) -> bool,
+        feed: &PageFeed,
+    ) {
+        let places = self.by_id.count_before(&first.sort_key())..self.len();
+        let found = self.by_id.walk(places, feed);
+        let found = found.take_while(|(_, one)| one.id <= last);
+        let mut removed = Removed::new(feed);
+        let indexes = (self.by_consumer.is_some(), self.by_time.is_some());
+        for (place, one) in found.filter(|(_, one)| is_removed(one.id)) {
+            removed.add(place, &one, indexes);
+        }
+        self.remove_all(removed, feed);
+    }
+
+    fn remove_all(&mut self, removed: Removed<'_>, feed: &PageFeed) {
+        self.by_id.remove_all(removed.by_id, feed);
+        for (index, entries) in [
+            (&mut self.by_consumer, removed.by_consumer),
+            (&mut self.by_time, removed.by_time),
+        ] {
+            if let Some(index) = index {
+                index.take_out_all(entries.sorted().map(|entry| entry.0), feed, |_| true);
+            }
+        }
     }
 
     /// The first id and the last.
@@ -313,13 +384,15 @@ impl PendingList {
         &'a self,
         first: Id,
         consumer: Option<&'a [u8]>,
+        feed: &'a PageFeed,
     ) -> Box<dyn Iterator<Item = Pending> + 'a> {
         if let (Some(consumer), Some(index)) = (consumer, &self.by_consumer) {
-            let owned = index.range(index.places_of(&prefix_of(Some(consumer)), first));
+            let owned = index.walk(index.places_of(&prefix_of(Some(consumer)), first), feed);
+            let mut by_id = self.by_id.cursor(feed);
             // A run with a missing page is discarded. Skipping such entries would make a caller
             // that wants ten scan them all.
-            return Box::new(owned.filter_map(|(_, owned)| owned.id()).map(|id| {
-                self.get(id).unwrap_or(Pending {
+            return Box::new(owned.filter_map(|(_, owned)| owned.id()).map(move |id| {
+                by_id.seek(&id.sort_key()).1.unwrap_or(Pending {
                     id,
                     consumer: Some(Bytes::new()),
                     delivered_ms: 0,
@@ -328,17 +401,19 @@ impl PendingList {
             }));
         }
         let places = self.by_id.count_before(&first.sort_key())..self.len();
-        let all = self.by_id.range(places).map(|(_, one)| one);
-        Box::new(
-            all.filter(move |one| consumer.is_none() || one.consumer.as_deref() == consumer)
-                .cloned(),
-        )
+        let all = self.by_id.walk(places, feed).map(|(_, one)| one);
+        Box::new(all.filter(move |one| consumer.is_none() || one.consumer.as_deref() == consumer))
     }
 
-    /// Copies all entries, so that a clone shares no pages with its original.
-    pub(super) fn detach(&mut self) {
-        self.by_id.detach();
-        (self.by_consumer, self.by_time) = (None, None);
+    /// A copy that shares no pages with it.
+    pub(super) fn copy(&self, feed: &PageFeed) -> PendingList {
+        let by_id = self.by_id.copy(feed);
+        let index = self.by_consumer.as_ref().filter(|_| by_id.is_long());
+        PendingList {
+            by_consumer: index.map(|index| index.copy(feed)),
+            by_time: None,
+            by_id,
+        }
     }
 
     /// The locations of its trees: none, two or three.

@@ -7,6 +7,7 @@ use super::entries::ids;
 use super::groups::{named_group, no_group};
 use super::pending::DELIVERIES_MAX;
 use super::{Id, Stream, entry_reply};
+use crate::btree::PageFeed;
 use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
 use crate::{Args, Refusal, Reply};
@@ -26,13 +27,14 @@ pub(super) fn claim_idle(
     (name, consumer): (&Bytes, &Bytes),
     (count, idle_ms): (usize, u64),
     now_ms: u64,
+    feed: &PageFeed,
 ) -> Vec<Reply> {
     let (Some(group), Some(by_ms)) = (stream.groups.get_mut(name), now_ms.checked_sub(idle_ms))
     else {
         return Vec::new();
     };
     let (mut found, mut looked_at) = (Vec::new(), 0_usize);
-    for id in group.pending.delivered_by(by_ms) {
+    for id in group.pending.delivered_by(by_ms, feed) {
         found.extend(stream.entries.find(&id.sort_key()).map(|(_, entry)| entry));
         looked_at += 1;
         // An entry on a missing page looks deleted. Ask for such pages in growing batches.
@@ -109,7 +111,7 @@ fn xnack(call: &mut Call<'_>) -> Outcome {
         b"FATAL" => |_| DELIVERIES_MAX,
         _ => return Err("ERR mode must be SILENT, FAIL, or FATAL".into()),
     };
-    let release = Release::parse(call)?;
+    let (release, feed) = (Release::parse(call)?, call.db.feed());
     let stream = call.edit::<Stream>(1)?.ok_or_else(|| no_group(key, name))?;
     let group = stream.groups.get_mut(name);
     let list = &mut group.ok_or_else(|| no_group(key, name))?.pending;
@@ -118,7 +120,7 @@ fn xnack(call: &mut Call<'_>) -> Outcome {
         let is_forced = || release.is_forced && stream.entries.find(&id.sort_key()).is_some();
         let before = list.get(id).map(|pending| pending.deliveries);
         if let Some(before) = before.or_else(|| is_forced().then_some(0)) {
-            list.release(id, release.deliveries.unwrap_or(count_after(before)));
+            list.release(id, release.deliveries.unwrap_or(count_after(before)), &feed);
             released += 1;
         }
     }

@@ -1,11 +1,14 @@
 //! Unions, intersections and differences of sorted sets. A member of a plain set has the score 1.
 
-use super::{Index, SortedSet, shown};
+use super::{Index, Scored, SortedSet, shown};
 use crate::Args;
 use crate::args::SYNTAX_ERROR;
+use crate::btree::{PageFeed, Sorter};
 use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
-use crate::types::overlap::{Members, Operand, count_common, difference, intersection};
+use crate::types::overlap::{
+    Members, Operand, Slice, Slices, count_common, difference, intersection,
+};
 use crate::types::set::limit;
 use crate::{Change, Refusal, WorkingSet};
 
@@ -79,13 +82,14 @@ fn operands<'a>(call: &mut Call<'a>, at: usize) -> Result<Vec<Operand<'a>>, Refu
         .collect()
 }
 
-/// Parses `numkeys` at `at`, the keys and the options. Returns the result, and whether `WITHSCORES`
-/// was given.
+/// Parses `numkeys` at `at`, the keys and the options. Returns the result in any order, and whether
+/// `WITHSCORES` was given.
 fn combined(
     call: &mut Call<'_>,
     operation: Operation,
     at: usize,
-) -> Result<(SortedSet, bool), Refusal> {
+    feed: &PageFeed,
+) -> Result<(impl Iterator<Item = Scored>, bool), Refusal> {
     let sets = operands(call, at)?;
     let count = sets.len();
     let (mut weights, mut aggregate) = (vec![1.0; count], Aggregate::Sum);
@@ -114,23 +118,32 @@ fn combined(
     let mut by_size: Vec<_> = sets.iter().copied().zip(weights).collect();
     // As Redis does: the last digits of a sum depend on its order.
     by_size.sort_by_key(|(set, _)| set.len);
-    let result = match operation {
-        Operation::Union => weighted_union(call.db, &by_size, aggregate),
-        Operation::Intersection => weighted_intersection(call.db, &by_size, aggregate),
-        Operation::Difference => difference(call.db, &sets),
+    let slices = match operation {
+        Operation::Union => Slices::new(&sets, count, feed),
+        Operation::Intersection => Slices::new(
+            &Vec::from_iter(by_size.iter().map(|(set, _)| *set)),
+            1,
+            feed,
+        ),
+        Operation::Difference => Slices::new(&sets, 1, feed),
     };
-    let entries = result.into_iter().map(|(member, score)| (score, member));
-    Ok((SortedSet::of(entries.collect()), with_scores))
+    let result = slices.members(call.db, move |db, slice| match operation {
+        Operation::Union => weighted_union(db, slice, &by_size, aggregate),
+        Operation::Intersection => weighted_intersection(db, slice, &by_size, aggregate),
+        Operation::Difference => difference(db, slice, &sets),
+    });
+    Ok((result.map(|(member, score)| (score, member)), with_scores))
 }
 
 fn weighted_union(
     db: &mut WorkingSet,
+    slice: &Slice<'_>,
     sets: &[(Operand<'_>, f64)],
     aggregate: Aggregate,
 ) -> Members {
     let mut union = Members::new();
     for (set, weight) in sets {
-        set.scan(db, 0..set.len, |member, score| {
+        set.scan(db, slice, |member, score| {
             let score = or_zero(aggregate.weighted(score, *weight));
             let total = union.entry(member.clone());
             total
@@ -144,10 +157,11 @@ fn weighted_union(
 /// There is at least one set, and the smallest comes first.
 fn weighted_intersection(
     db: &mut WorkingSet,
+    slice: &Slice<'_>,
     sets: &[(Operand<'_>, f64)],
     aggregate: Aggregate,
 ) -> Members {
-    let candidates = weighted_union(db, &sets[..1], aggregate);
+    let candidates = (weighted_union(db, slice, &sets[..1], aggregate), slice);
     let (others, weights): (Vec<_>, Vec<_>) = sets[1..].iter().copied().unzip();
     intersection(db, candidates, &others, |place, total, score| {
         aggregate.of(total, aggregate.weighted(score, weights[place]))
@@ -155,12 +169,16 @@ fn weighted_intersection(
 }
 
 fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
-    let (result, with_scores) = combined(call, operation, 1)?;
-    Ok(shown(result.entries().cloned(), with_scores))
+    let feed = call.db.feed();
+    let (entries, with_scores) = combined(call, operation, 1, &feed)?;
+    let entries = Sorter::of(entries, &feed);
+    feed.reserve_reply(entries.len() * (1 + usize::from(with_scores)), 0)?;
+    Ok(shown(entries.sorted(), with_scores))
 }
 
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
-    let (result, _) = combined(call, operation, 2)?;
+    let feed = call.db.feed();
+    let result = SortedSet::of(combined(call, operation, 2, &feed)?.0, &feed);
     let count = result.entries.len();
     call.db.put(call.word(1), result);
     call.notify_stored(call.word(1), Change::SortedSet, event);

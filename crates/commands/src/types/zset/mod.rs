@@ -11,6 +11,7 @@ pub(crate) mod combine;
 mod difference;
 pub(crate) mod load;
 pub(crate) mod range;
+mod removal;
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -20,7 +21,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
 use crate::btree::{
-    Entry, GROUP_KEYS_MAX, GROUP_KEYS_MIN, Profile, Spot, Spots, Tree, cmp_numbered,
+    Entry, GROUP_KEYS_MAX, GROUP_KEYS_MIN, MANY_ENTRIES_MIN, PageFeed, Profile, Sorter, Spot,
+    Spots, Tree, cmp_numbered,
 };
 use crate::call::{Call, Draw, Outcome, Scan, count_of};
 use crate::fields::{self, Field};
@@ -130,7 +132,7 @@ fn field(score: f64, member: &Bytes) -> Field {
     }
 }
 
-fn score_in(field: &Field) -> f64 {
+pub(super) fn score_in(field: &Field) -> f64 {
     let mut value = &field.value[..];
     value.try_get_f64_le().unwrap_or_default()
 }
@@ -179,22 +181,44 @@ impl Form for SortedSet {
         out.freeze()
     }
 
-    fn detach(&mut self) {
-        self.entries.detach();
-        self.index = Index::default();
+    fn detach(&mut self, feed: &PageFeed) {
+        self.entries = self.entries.copy(feed);
+        let index = self.index_tree().map(|index| index.copy(feed));
+        self.index = index.map_or_else(Index::default, Index::Tree);
     }
 }
 
 impl SortedSet {
     /// A set of distinct members, given in any order.
-    pub(crate) fn of(mut entries: Vec<Scored>) -> SortedSet {
-        entries.sort_unstable_by(|(score, member), (other_score, other)| {
-            let scores = sort_key_of_score(*score).cmp(&sort_key_of_score(*other_score));
-            scores.then_with(|| member.cmp(other))
-        });
-        SortedSet {
-            entries: Tree::of(entries),
+    pub(crate) fn of(entries: impl Iterator<Item = Scored>, feed: &PageFeed) -> SortedSet {
+        SortedSet::sorted(Sorter::of(entries, feed).sorted(), feed)
+    }
+
+    /// A set of distinct members, given in its order.
+    fn sorted(entries: impl Iterator<Item = Scored>, feed: &PageFeed) -> SortedSet {
+        let mut set = SortedSet {
+            entries: Tree::built(entries, feed),
             ..SortedSet::default()
+        };
+        set.build_index(feed);
+        set
+    }
+
+    /// Replaces the index. A short set gets its own when it needs one.
+    fn build_index(&mut self, feed: &PageFeed) {
+        self.index = Index::default();
+        if self.entries.is_long() && feed.reserve(self.entries.bytes()) {
+            let entries = self.entries.walk_all(feed);
+            let fields = entries.map(|(score, member)| field(score, &member));
+            self.index = Index::Tree(Tree::built(Sorter::of(fields, feed).sorted(), feed));
+        }
+    }
+
+    /// The scores in the order of the members' hashes, if it has them so.
+    pub(super) fn index_tree(&self) -> Option<&Tree<Field>> {
+        match &self.index {
+            Index::Tree(index) => Some(index),
+            Index::None(_) | Index::Map(_) => None,
         }
     }
 
@@ -268,44 +292,6 @@ impl SortedSet {
 
     fn remove_entry(&mut self, member: &[u8], score: f64) {
         self.entries.take_out(&sort_key_of(score, member));
-    }
-
-    fn remove(&mut self, member: &[u8], score: f64) {
-        self.remove_entry(member, score);
-        self.forget(member);
-    }
-
-    /// Removes a member from the index.
-    fn forget(&mut self, member: &[u8]) {
-        match &mut self.index {
-            Index::None(_) => {}
-            Index::Map(index) => drop(index.remove(member)),
-            Index::Tree(index) => drop(index.take_out(&Field::sort_key_of(member))),
-        }
-    }
-
-    /// Removes and returns a range of entries.
-    fn take(&mut self, places: std::ops::Range<usize>) -> Vec<Scored> {
-        let taken = self.entries.range(places.clone());
-        let taken: Vec<Scored> = taken.map(|(_, entry)| entry.clone()).collect();
-        self.entries.cut(places);
-        if self.entries.is_empty() {
-            self.index = Index::default();
-        }
-        for (_, member) in &taken {
-            self.forget(member);
-        }
-        taken
-    }
-
-    /// Removes a range of entries. If fewer than half stay, the index is rebuilt.
-    fn cut(&mut self, places: std::ops::Range<usize>) {
-        if places.len() > self.entries.len() / 2 {
-            self.entries.cut(places);
-            self.index = Index::default();
-        } else {
-            self.take(places);
-        }
     }
 
     pub(crate) fn entries(&self) -> impl DoubleEndedIterator<Item = &Scored> {
@@ -473,15 +459,9 @@ pub(crate) fn zadd(call: &mut Call<'_>) -> Outcome {
 
 fn zrem(call: &mut Call<'_>) -> Outcome {
     let members = call.rest(2);
-    let mut removed = 0;
-    if let Some(set) = call.edit::<SortedSet>(1)? {
-        for member in members {
-            if let Some(score) = set.score(member) {
-                set.remove(member, score);
-                removed += 1;
-            }
-        }
-    }
+    let feed = call.db.feed();
+    let set = call.edit::<SortedSet>(1)?;
+    let removed = set.map_or(0, |set| set.remove_all(members, &feed));
     call.changed_by(removed, "zrem")
 }
 
@@ -548,6 +528,7 @@ fn take(
     end: End,
     count: usize,
 ) -> Result<Option<Vec<Scored>>, Refusal> {
+    let feed = call.db.feed();
     let Some(set) = call.db.edit::<SortedSet>(key)? else {
         return Ok(None);
     };
@@ -557,7 +538,8 @@ fn take(
         End::Least => (0..count, "zpopmin"),
         End::Greatest => (length - count..length, "zpopmax"),
     };
-    let mut taken = set.take(places);
+    feed.reserve_reply(2 * count, count * size_of::<Scored>())?;
+    let mut taken = set.take(places, &feed);
     if end == End::Greatest {
         taken.reverse();
     }
@@ -617,10 +599,19 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
     }
     let words = call.len();
     let mut random = call.db.random().split();
-    let set = call.see::<SortedSet>(1)?;
-    let places = draw.places(set.map_or(0, |set| set.entries.len()), &mut random);
-    let entry_at = |place| set?.entries.get(place).cloned();
-    let mut drawn = places.into_iter().filter_map(entry_at);
+    let feed = call.db.feed();
+    let none = Tree::default();
+    let entries = call.see::<SortedSet>(1)?.map_or(&none, |set| &set.entries);
+    let strings = 1 + usize::from(with_scores);
+    let places = draw.places(entries.len(), strings, &mut random, &feed)?;
+    let drawn: Vec<Scored> = if places.len() < MANY_ENTRIES_MIN {
+        let drawn = places.into_iter().filter_map(|place| entries.get(place));
+        drawn.cloned().collect()
+    } else {
+        let copy = |_, (score, member): &Scored| (*score, Bytes::copy_from_slice(member));
+        entries.pick(&places, &feed, copy).collect()
+    };
+    let mut drawn = drawn.into_iter();
     Ok(match words {
         2 => Reply::bulk_or_nil(drawn.next().map(|(_, member)| member)),
         _ => shown(drawn, with_scores),

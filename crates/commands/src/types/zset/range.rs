@@ -4,8 +4,9 @@ use std::ops::Range as Places;
 
 use bytes::Bytes;
 
-use super::{End, Scored, SortedSet, bound_of, shown, sort_key_of, sort_key_of_score};
+use super::{End, SortedSet, bound_of, shown, sort_key_of, sort_key_of_score};
 use crate::args::SYNTAX_ERROR;
+use crate::btree::PageFeed;
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::spec::{Spec, commands};
 use crate::{Args, Flags};
@@ -112,7 +113,7 @@ impl Part {
     }
 
     /// The positions of its members.
-    fn places(&self, set: &SortedSet, is_reverse: bool) -> Places<usize> {
+    fn places(&self, set: &SortedSet, is_reverse: bool, feed: &PageFeed) -> Places<usize> {
         let length = set.entries.len();
         let places = match self {
             Part::Ranks(first, last) => {
@@ -144,10 +145,10 @@ impl Part {
                 }
                 // With different scores the names are not sorted. Redis then takes the run that
                 // starts at the first match.
-                let mut members = set.entries.range(0..length);
+                let mut members = set.entries.walk(0..length, feed);
                 let start = members.find(|(_, (_, member))| !first.is_after(member));
                 let start = start.map_or(length, |(place, _)| place);
-                let rest = set.entries.range(start..length);
+                let rest = set.entries.walk(start..length, feed);
                 let count = rest
                     .take_while(|(_, (_, member))| last.is_end_for(member))
                     .count();
@@ -208,9 +209,14 @@ pub(crate) fn window(
     start..start + count
 }
 
-/// The members that a command selects. Its source is at position `key`, followed by the bounds and
-/// by the options, which are added to `options`.
-fn select(call: &mut Call<'_>, key: usize, options: &mut Options) -> Result<Vec<Scored>, Refusal> {
+/// The set and the positions that a command selects. Its source is at position `key`, followed by
+/// the bounds and by the options, which are added to `options`.
+fn select<'a>(
+    call: &'a mut Call<'_>,
+    key: usize,
+    options: &mut Options,
+    feed: &PageFeed,
+) -> Result<Option<(&'a SortedSet, Places<usize>)>, Refusal> {
     options.parse(call, key + 3)?;
     let (by, is_reverse) = (
         options.by.unwrap_or(By::Rank),
@@ -234,20 +240,24 @@ fn select(call: &mut Call<'_>, key: usize, options: &mut Options) -> Result<Vec<
     };
     let part = Part::parse(call, by, bounds)?;
     let (Some(set), Ok(offset)) = (call.see::<SortedSet>(key)?, usize::try_from(offset)) else {
-        return Ok(Vec::new());
+        return Ok(None);
     };
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let places = window(part.places(set, is_reverse), (offset, count), is_reverse);
-    let found = set.entries.range(places).map(|(_, entry)| entry.clone());
-    Ok(match is_reverse {
-        true => found.rev().collect(),
-        false => found.collect(),
-    })
+    let places = part.places(set, is_reverse, feed);
+    Ok(Some((set, window(places, (offset, count), is_reverse))))
 }
 
 fn show(call: &mut Call<'_>, mut options: Options) -> Outcome {
-    let found = select(call, 1, &mut options)?;
-    Ok(shown(found.into_iter(), options.with_scores))
+    let feed = call.db.feed();
+    let Some((set, places)) = select(call, 1, &mut options, &feed)? else {
+        return Ok(shown(std::iter::empty(), options.with_scores));
+    };
+    feed.reserve_reply(places.len() * (1 + usize::from(options.with_scores)), 0)?;
+    let found = set.entries.range(places).map(|(_, entry)| entry.clone());
+    Ok(match options.from {
+        Some(End::Greatest) => shown(found.rev(), options.with_scores),
+        _ => shown(found, options.with_scores),
+    })
 }
 
 /// The commands whose name selects the kind of range, such as `ZRANGEBYSCORE`.
@@ -262,26 +272,31 @@ fn zrange(call: &mut Call<'_>) -> Outcome {
 }
 
 fn zrangestore(call: &mut Call<'_>) -> Outcome {
-    let found = select(call, 2, &mut Options::default())?;
-    let count = found.len();
-    call.db.put(call.word(1), SortedSet::of(found));
+    let (mut result, feed) = (SortedSet::default(), call.db.feed());
+    if let Some((set, places)) = select(call, 2, &mut Options::default(), &feed)? {
+        let entries = set.entries.walk(places, &feed);
+        result = SortedSet::sorted(entries.map(|(_, entry)| entry), &feed);
+    }
+    let count = result.entries.len();
+    call.db.put(call.word(1), result);
     call.notify_stored(call.word(1), Change::SortedSet, "zrangestore");
     count_of(count)
 }
 
 fn count(call: &mut Call<'_>, by: By) -> Outcome {
     let part = Part::parse(call, by, (2, 3))?;
+    let feed = call.db.feed();
     let set = call.see::<SortedSet>(1)?;
-    count_of(set.map_or(0, |set| part.places(set, false).len()))
+    count_of(set.map_or(0, |set| part.places(set, false, &feed).len()))
 }
 
 fn remove(call: &mut Call<'_>, by: By, event: &'static str) -> Outcome {
     let part = Part::parse(call, by, (2, 3))?;
-    let mut removed = 0;
+    let (mut removed, feed) = (0, call.db.feed());
     if let Some(set) = call.edit::<SortedSet>(1)? {
-        let places = part.places(set, false);
+        let places = part.places(set, false, &feed);
         removed = places.len();
-        set.cut(places);
+        set.cut(places, &feed);
     }
     call.changed_by(removed, event)
 }

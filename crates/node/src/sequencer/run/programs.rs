@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use mds_commands::search::CATALOG_KEY;
-use mds_commands::{Events, Flags, Published, Reply, is_page};
+use mds_commands::{Events, Flags, Published, Reply, Stored, is_page};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, Effects, Execution, Maintenance, Program};
 use mds_types::database::client_name;
@@ -54,6 +54,13 @@ type Replies = Vec<(Done, bool)>;
 /// The approximate memory of a reply.
 pub(super) fn reply_bytes(reply: &Reply) -> usize {
     reply.approximate_bytes(size_of::<Reply>())
+}
+
+fn bytes_of(stored: &Stored) -> usize {
+    match &stored.body {
+        Body::Value(value) | Body::Collection(_, value) => value.len(),
+        Body::Tombstone => 0,
+    }
 }
 
 fn is_long(program: &Program) -> bool {
@@ -127,10 +134,34 @@ impl Run {
                 Ok(())
             }
             Err(error) => {
-                self.answer(Err(error), false);
+                let explained = self.too_many_pages(&error, &effects);
+                self.answer(explained.map(|it| self.done(it)).ok_or(error), false);
                 Ok(())
             }
         }
+    }
+
+    /// The reply to a short command that lacks the memory for its batch. Unlike most refusals for
+    /// memory, this one is not worth a retry.
+    fn too_many_pages(&self, error: &RequestError, effects: &Effects) -> Option<Reply> {
+        let program = self.first_command()?.program()?;
+        let bytes: usize = effects.writes.iter().map(|(_, it)| bytes_of(it)).sum();
+        let is_cause = *error == RequestError::OutOfMemory
+            && program.spec().is_some()
+            && bytes > RUN_BYTES.max(COPIES * program.bytes())
+            && effects
+                .writes
+                .iter()
+                .any(|(key, _)| is_page(client_name(key)));
+        is_cause.then(|| {
+            let why = format!(
+                "OOM command not allowed: it would write {} MiB of a long collection at once, and \
+                {COPIES} times that is not free below 'memory_max'. Remove or store fewer elements \
+                with each command, or raise the limit",
+                bytes >> 20
+            );
+            Reply::Error(why.into())
+        })
     }
 
     /// Repeats an execution until it has [deferred](super::read_ahead) no key.
@@ -338,10 +369,7 @@ impl Run {
         for (key, stored) in &effects.writes {
             check_key(key)?;
             check_reserved(key, stored)?;
-            let value = match &stored.body {
-                Body::Value(value) | Body::Collection(_, value) => value.len(),
-                Body::Tombstone => 0,
-            };
+            let value = bytes_of(stored);
             written += mds_types::record::HEADER_BYTES + key.len() + value;
             longest = longest.max(value);
         }
