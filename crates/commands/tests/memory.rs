@@ -24,8 +24,8 @@ const ELEMENTS: usize = 100_000;
 const FIXED_BYTES: usize = 4 * MIB;
 
 /// The words in braces are repeated for each element: `#` is its number, `@` a name of 100 bytes,
-/// and `%` one of three such names.
-const SOURCES: [&str; 13] = [
+/// `%` one of three such names, and `~` nearly always the same one.
+const SOURCES: [&str; 14] = [
     "SADD set {@}",
     "SADD few {%}",
     "HSET hash {# @}",
@@ -33,6 +33,7 @@ const SOURCES: [&str; 13] = [
     "ZADD zset {# @}",
     "RPUSH list {@}",
     "RPUSH three {%}",
+    "RPUSH most {~}",
     "GEOADD geo {10.# 10 @}",
     "EACH XADD stream {# f @}",
     "XGROUP CREATE stream done $",
@@ -42,7 +43,7 @@ const SOURCES: [&str; 13] = [
 ];
 
 /// Commands, each with the MiB that it may write. Braces stand for every tenth element here.
-const CASES: [(&str, usize); 50] = [
+const CASES: [(&str, usize); 52] = [
     ("ZREMRANGEBYSCORE zset -inf 20000", 5),
     ("ZREMRANGEBYRANK zset 0 55000", 6),
     ("ZREMRANGEBYRANK zset 1000 -1", 1),
@@ -54,6 +55,7 @@ const CASES: [(&str, usize); 50] = [
     ("ZRANDMEMBER zset 5000 WITHSCORES", 0),
     ("SREM set {@}", 5),
     ("SPOP set 10000", 5),
+    ("SPOP set 98000", 1),
     ("SRANDMEMBER set -5000", 0),
     ("HDEL hash {#}", 5),
     ("HDEL timed {@}", 8),
@@ -62,6 +64,7 @@ const CASES: [(&str, usize); 50] = [
     ("LREM list 0 none", 0),
     ("LREM three 0 %", 1),
     ("LREM three -30000 %", 1),
+    ("LREM most 0 %", 1),
     ("LINSERT list BEFORE none new", 0),
     ("LPOS list none RANK -1", 0),
     ("LPOP list 20000", 1),
@@ -171,6 +174,7 @@ fn words(template: &str, numbers: impl IntoIterator<Item = usize>) -> Vec<Bytes>
     let (head, repeated) = template.split_once('{').unwrap_or((template, ""));
     let word = |word: &str, number: usize| match word {
         "@" => format!("{number:0100}").into(),
+        "~" => format!("{:0100}", usize::from(!number.is_multiple_of(30))).into(),
         "%" => format!("{:0100}", number % 3).into(),
         _ => Bytes::from(word.replace('#', &number.to_string())),
     };
@@ -190,6 +194,7 @@ fn bytes_of(stored: &Stored) -> usize {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_command_needs_memory_for_its_reply_and_its_writes_and_is_refused_in_time() {
     let (store, mut failures) = (Store::filled(), String::new());
     for (case, written_mib_max) in CASES {

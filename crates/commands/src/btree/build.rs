@@ -29,16 +29,19 @@ fn chunk_of<E: Entry>(last: Option<&E>, entries: &[E]) -> Link<E> {
         for (place, entry) in entries.iter().enumerate() {
             buffer.push(place, &Change::put(None, entry));
         }
-        let chunk = Link {
-            entries: entries.len(),
-            bytes: entries.iter().map(Entry::bytes).sum(),
-            buffer: Buffer::of(buffer.to_vec().into()),
-            is_changed: false,
-            node: OnceCell::new(),
-            ..Link::of(from.clone(), Node::default())
-        };
-        if !chunk.is_skimmed() {
-            return chunk;
+        // The copy has no spare capacity, but does not count its changes as added.
+        for buffer in [Buffer::of(buffer.to_vec().into()), buffer] {
+            let chunk = Link {
+                entries: entries.len(),
+                bytes: entries.iter().map(Entry::bytes).sum(),
+                buffer,
+                is_changed: false,
+                node: OnceCell::new(),
+                ..Link::of(from.clone(), Node::default())
+            };
+            if !chunk.is_skimmed() {
+                return chunk;
+            }
         }
     }
     Link::of(from, Node::Leaf(entries.iter().cloned().collect()))

@@ -67,7 +67,7 @@ use entries::Entries;
 pub(crate) use feed::PageFeed;
 pub(crate) use group::{GROUP_KEYS_MAX, GROUP_KEYS_MIN, Spots};
 use index::{Content, Written};
-pub(crate) use removals::Removals;
+pub(crate) use removals::{REBUILT_BYTES_MAX, Removals};
 pub(crate) use seek::Spot;
 pub(crate) use sorter::Sorter;
 pub(crate) use walk::MANY_ENTRIES_MIN;

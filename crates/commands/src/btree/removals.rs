@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::buffer::{Buffer, Change, Kind, NewEntry};
 use super::cut::CUT_ENTRIES_MIN;
@@ -14,6 +14,16 @@ use super::{Entry, PageFeed, Tree};
 
 /// A run of adjacent entries is cut off from this size on. That rewrites the leaves at its ends.
 const CUT_BYTES_MIN: usize = 32 * 1024;
+
+/// A tree is built again if more than this is removed, and at most this stays.
+pub(crate) const REBUILT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A copy that does not keep the page of the entry in memory.
+fn unshared<E: Entry>(entry: E) -> Option<E> {
+    let mut encoded = BytesMut::with_capacity(entry.bytes());
+    entry.put(&mut encoded);
+    E::take(&mut encoded.freeze())
+}
 
 /// The entries to remove from one tree, which must not change meanwhile.
 #[derive(Default)]
@@ -87,6 +97,9 @@ impl<E: Entry> Tree<E> {
         singles.replay(|place, removal| self.change(place, removal));
         for run in removals.cuts.into_iter().rev() {
             self.cut(run);
+        }
+        if self.pages.shrunk_bytes > REBUILT_BYTES_MAX && self.bytes() <= REBUILT_BYTES_MAX {
+            *self = Tree::built(self.walk_all(feed).filter_map(unshared), feed);
         }
         removals.count
     }

@@ -1,5 +1,7 @@
 //! A command on many elements of a long collection does what many short commands do.
 
+use std::rc::Rc;
+
 use super::*;
 
 const ITEMS: usize = 6_000;
@@ -24,7 +26,18 @@ fn commands(template: &str, each: usize, is_taken: fn(usize) -> bool) -> Vec<Vec
 
 fn run_all(bench: &mut Bench, commands: &[Vec<Bytes>]) -> Vec<Reply> {
     bench.commands = commands.len() + 20;
-    let run = |db: &mut WorkingSet| commands.iter().map(|it| db.run(it)).collect();
+    // Many commands would take as many rounds to find their pages.
+    let lent = Rc::new((commands.len() > 9).then(|| bench.keys.clone()));
+    let run = |db: &mut WorkingSet| {
+        let lent = lent.clone();
+        db.lend(usize::MAX, move |name| {
+            match &lent.as_ref().as_ref()?.get(name)?.body {
+                Body::Collection(_, page) => Some(page.clone()),
+                _ => None,
+            }
+        });
+        commands.iter().map(|it| db.run(it)).collect()
+    };
     let replies: Result<Vec<Reply>, Refusal> = bench.vote(run).0;
     replies.unwrap()
 }
@@ -220,4 +233,18 @@ fn spop_removes_the_members_that_it_returns() {
         std::collections::HashSet::<Reply>::from_iter(all).len(),
         ITEMS
     );
+}
+
+/// In the copy, the short lists of the first groups take all trees that a stream may have.
+#[test]
+fn a_copied_pending_list_without_room_for_its_trees_stays_in_the_record() {
+    let mut bench = filled(&STREAM);
+    for group in 0..128 {
+        let create = format!("XGROUP CREATE k a{group} 0");
+        let read = format!("XREADGROUP GROUP a{group} c COUNT 20 STREAMS k >");
+        run_all(&mut bench, &[split(&create), split(&read)]);
+    }
+    let pending = bench.run(&split("XPENDING k g - + 99999 c"));
+    check_on(&mut bench, "COPY k copy -> 1");
+    assert!(bench.run(&split("XPENDING copy g - + 99999 c")) == pending);
 }

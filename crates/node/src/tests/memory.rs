@@ -175,3 +175,18 @@ fn a_build_without_memory_is_reported_and_holds_up_no_other() {
     assert!(found.contains("301"), "{found}");
     assert_eq!(trio.node(first).core.stats().stalled_builds.base_bits(), 0);
 }
+
+#[test]
+fn a_copy_that_is_too_large_for_one_batch_names_the_cause() {
+    use super::sequencer::{ask, command, sequenced};
+
+    let (mut trio, [first, second, _]) = sequenced();
+    let push = format!("RPUSH list {}", "e".repeat(100_000));
+    for _ in 0..60 {
+        ask(&mut trio, first, command(&push));
+    }
+    trio.use_memory(&[first], 180, 0);
+    let reply = ask(&mut trio, second, command("COPY list copy"));
+    assert!(reply.contains("it would write 5 MiB"), "{reply}");
+    assert_eq!(ask(&mut trio, second, command("EXISTS copy")), "0");
+}

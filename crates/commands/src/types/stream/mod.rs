@@ -322,10 +322,8 @@ impl Stream {
         for Group { pending, .. } in self.groups.values_mut() {
             let own = pending.locations().count();
             let room = TREES_MAX.saturating_sub(locations) + own;
-            if own > 0 || room >= 2 {
-                pending.pack(writer, room);
-                locations = locations - own + pending.locations().count();
-            }
+            pending.pack(writer, room);
+            locations = locations - own + pending.locations().count();
         }
         for Group { consumers, .. } in self.groups.values_mut() {
             let own = usize::from(consumers.location().is_some());

@@ -423,10 +423,10 @@ impl PendingList {
         self.by_id.location().into_iter().chain(of_indexes)
     }
 
-    /// Prepares the list for storage, in pages if it is long. It may have this many trees, at least
-    /// two.
+    /// Prepares the list for storage, in pages if it is long. It may have this many trees. With
+    /// fewer than two, it gets no pages.
     pub(super) fn pack(&mut self, writer: &mut PageWriter<'_>, trees_max: usize) {
-        if self.by_id.pack(writer) {
+        if trees_max < 2 && self.by_id.location().is_none() || self.by_id.pack(writer) {
             (self.by_consumer, self.by_time) = (None, None);
             return;
         }

@@ -8,13 +8,11 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{Index, Scored, SortedSet, score_in, sort_key_of, sort_key_of_score};
-use crate::btree::{MANY_ENTRIES_MIN, PageFeed, Removals};
+use crate::btree::{MANY_ENTRIES_MIN, PageFeed, REBUILT_BYTES_MAX, Removals};
 use crate::fields::{Field, hash_of, sort_keys_of};
 
-/// If most members are removed, the index is built again of up to so many bytes that stay.
-const REBUILT_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Or of so many bytes for each removed member, which is what its removal would take.
+/// If most members are removed, the index is built again of those that stay. They may have
+/// [`REBUILT_BYTES_MAX`], or so many bytes for each removed member, whose removal takes as much.
 const REMOVAL_BYTES: usize = 8;
 
 impl SortedSet {
