@@ -194,7 +194,6 @@ fn bytes_of(stored: &Stored) -> usize {
 }
 
 #[test]
-#[ignore = "a long test, which .ci/run runs"]
 fn a_command_needs_memory_for_its_reply_and_its_writes_and_is_refused_in_time() {
     let (store, mut failures) = (Store::filled(), String::new());
     for (case, written_mib_max) in CASES {
