@@ -670,11 +670,18 @@ impl WorkingSet {
 
     /// All keys, each with its new state if it has changed. None has, if memory has run out.
     pub fn into_results(mut self) -> impl Iterator<Item = (Bytes, Option<Stored>)> {
+        self.take_results()
+    }
+
+    /// As [`WorkingSet::into_results`]. Under a memory limit, ask [`WorkingSet::is_out_of_memory`]
+    /// afterwards.
+    pub fn take_results(&mut self) -> impl Iterator<Item = (Bytes, Option<Stored>)> + use<> {
         self.settle();
-        let is_valid = !self.is_out_of_memory();
-        self.cells.into_iter().map(move |(key, cell)| {
+        let (is_valid, reader) = (!self.is_out_of_memory(), self.reader.clone());
+        let cells = std::mem::take(&mut self.cells);
+        cells.into_iter().map(move |(key, cell)| {
             if cell.is_changed && cell.value.is_none() && is_page(&key) {
-                self.reader.forget(&key);
+                reader.forget(&key);
             }
             let tombstone = Stored {
                 body: Body::Tombstone,

@@ -244,9 +244,10 @@ impl<'a> Execution<'a> {
             pages_lent: db.pages_lent(),
             has_run_long: self.has_run_long,
             is_torn: db.is_torn(),
-            is_out_of_memory: db.is_out_of_memory(),
             names_trees: db.names_trees(),
-            writes: db.into_results().enumerate().filter_map(write).collect(),
+            writes: db.take_results().enumerate().filter_map(write).collect(),
+            // After the writes, which are left out if it is true.
+            is_out_of_memory: db.is_out_of_memory(),
         }
     }
 }

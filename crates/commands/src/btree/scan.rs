@@ -7,11 +7,16 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use super::buffer::{Kind, Step};
 use super::index::Content;
 use super::seek::DEPTH_MAX;
 use super::{Entry, Node, Pages, Tree, overflow};
 use crate::Refusal;
+
+/// A longer range is read from decoded pages, which copies no entry.
+const COPIED_BYTES_MAX: usize = 32 * 1024;
 
 type Scanned = Result<(), Refusal>;
 
@@ -22,6 +27,29 @@ impl<E: Entry> Tree<E> {
     /// it reads enter the cache.
     pub(crate) fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Scanned {
         self.root.scan(&self.pages, places, visit)
+    }
+
+    /// The entries at these positions. For a short range, no page is decoded.
+    pub(crate) fn read_range(&self, places: Range<usize>) -> impl DoubleEndedIterator<Item = E> {
+        let (mut copied, mut decoded) = (Vec::new(), places.clone());
+        if self.location().is_some() && self.bytes_of(places.len()) <= COPIED_BYTES_MAX {
+            let mut encoded = Vec::with_capacity(self.bytes_of(places.len()));
+            let _ = self.scan(places, &mut |entry| {
+                encoded.extend_from_slice(entry);
+                Ok(())
+            });
+            let mut encoded = Bytes::from(encoded);
+            copied.reserve_exact(decoded.len());
+            copied.extend(std::iter::from_fn(|| E::take(&mut encoded)));
+            decoded = 0..0;
+        }
+        let decoded = self.range(decoded).map(|(_, entry)| entry.clone());
+        copied.into_iter().chain(decoded)
+    }
+
+    /// The entry at a position, as [`Tree::read_range`] finds it.
+    pub(crate) fn read_one(&self, place: usize) -> Option<E> {
+        self.read_range(place..place + 1).next()
     }
 }
 

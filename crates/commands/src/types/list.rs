@@ -307,7 +307,7 @@ fn lindex(call: &mut Call<'_>) -> Outcome {
     let number = call.integer(2)?;
     let element = call.see::<List>(1)?.and_then(|list| {
         let place = list.place(number)?;
-        list.elements.get(place).cloned()
+        list.elements.read_one(place)
     });
     Ok(element.map_or(Reply::Nil, Reply::Bulk))
 }
@@ -317,9 +317,7 @@ fn lrange(call: &mut Call<'_>) -> Outcome {
     let list = call.see::<List>(1)?;
     let elements = list.iter().flat_map(|list| {
         let places = places_between(first, last, list.elements.len());
-        list.elements
-            .range(places)
-            .map(|(_, element)| element.clone())
+        list.elements.read_range(places)
     });
     Ok(Reply::Array(elements.map(Reply::Bulk).collect()))
 }

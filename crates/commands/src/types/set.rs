@@ -100,6 +100,10 @@ impl Set {
             let copy = |_, field: &Field| Bytes::copy_from_slice(&field.name);
             return tree.pick(places, feed, copy).collect();
         }
+        if let Some(tree) = self.tree() {
+            let drawn = places.iter().filter_map(|place| tree.read_one(*place));
+            return drawn.map(|field| field.name).collect();
+        }
         let drawn = places.iter().filter_map(|place| self.members.at(*place));
         drawn.map(|(member, _)| member.clone()).collect()
     }

@@ -260,6 +260,10 @@ impl Hash {
         };
         let tree = self.persistent.tree_for(places.len());
         let expiring = self.expiring.as_ref().map(|it| it.entries());
+        if let (Fields::Many(all), None, None) = (&self.persistent, tree, expiring) {
+            let fields = places.into_iter().filter_map(|place| all.read_one(place));
+            return fields.map(|field| (field.name, field.value)).collect();
+        }
         if places.len() < MANY_ENTRIES_MIN || tree.is_none() && expiring.is_none() {
             let fields = self.at(places);
             return fields.map(|it| (it.0.clone(), it.1.clone())).collect();

@@ -605,8 +605,10 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
     let strings = 1 + usize::from(with_scores);
     let places = draw.places(entries.len(), strings, &mut random, &feed)?;
     let drawn: Vec<Scored> = if places.len() < MANY_ENTRIES_MIN {
-        let drawn = places.into_iter().filter_map(|place| entries.get(place));
-        drawn.cloned().collect()
+        let drawn = places
+            .into_iter()
+            .filter_map(|place| entries.read_one(place));
+        drawn.collect()
     } else {
         let copy = |_, (score, member): &Scored| (*score, Bytes::copy_from_slice(member));
         entries.pick(&places, &feed, copy).collect()

@@ -253,7 +253,7 @@ fn show(call: &mut Call<'_>, mut options: Options) -> Outcome {
         return Ok(shown(std::iter::empty(), options.with_scores));
     };
     feed.reserve_reply(places.len() * (1 + usize::from(options.with_scores)), 0)?;
-    let found = set.entries.range(places).map(|(_, entry)| entry.clone());
+    let found = set.entries.read_range(places);
     Ok(match options.from {
         Some(End::Greatest) => shown(found.rev(), options.with_scores),
         _ => shown(found, options.with_scores),
