@@ -98,7 +98,7 @@ pub fn sort_key_of_name(name: &[u8]) -> u64 {
 
 /// The sort keys of these names, ascending.
 pub(crate) fn sort_keys_of(names: &[Bytes]) -> impl Iterator<Item = Bytes> {
-    let mut names = Vec::from_iter(names.iter().map(|name| (hash_of(name), name)));
+    let mut names = Vec::from_iter(names.iter().map(|name| (sort_key_of_name(name), name)));
     names.sort_unstable();
     names.into_iter().map(|(_, name)| Field::sort_key_of(name))
 }

@@ -15,7 +15,7 @@ use indexmap::IndexMap;
 use super::set::Set;
 use super::zset::{SortedSet, score_in};
 use crate::btree::{PageFeed, Tree};
-use crate::fields::{Field, hash_of};
+use crate::fields::{Field, sort_key_of_name};
 use crate::value::{Data, Form};
 use crate::{Refusal, WorkingSet};
 
@@ -105,7 +105,7 @@ impl<'a> Slices<'a> {
                 members.clear();
             }
             if !is_single {
-                members.sort_by_cached_key(|member, _| (hash_of(member), member.clone()));
+                members.sort_by_cached_key(|member, _| (sort_key_of_name(member), member.clone()));
             }
             Some(members)
         });
@@ -201,7 +201,7 @@ impl<'a> Operand<'a> {
             return fields.for_each(|(_, field)| visit(&field.name, score_in(&field)));
         }
         let mut visit = |member: &Bytes, score| {
-            if slice.is_all() || slice.hashes.contains(&hash_of(member)) {
+            if slice.is_all() || slice.hashes.contains(&sort_key_of_name(member)) {
                 visit(member, score);
             }
         };

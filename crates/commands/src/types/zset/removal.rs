@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Index, Scored, SortedSet, score_in, sort_key_of, sort_key_of_score};
 use crate::btree::{MANY_ENTRIES_MIN, PageFeed, REBUILT_BYTES_MAX, Removals};
-use crate::fields::{Field, hash_of, sort_keys_of};
+use crate::fields::{Field, sort_key_of_name, sort_keys_of};
 
 /// If most members are removed, the index is built again of those that stay. They may have
 /// [`REBUILT_BYTES_MAX`], or so many bytes for each removed member, whose removal takes as much.
@@ -81,7 +81,7 @@ impl SortedSet {
             .then_some(())?;
         let (mut hashes, mut first, mut last) = (Vec::with_capacity(places.len()), None, None);
         for (_, entry) in self.entries.walk(places, feed) {
-            hashes.push(hash_of(&entry.1));
+            hashes.push(sort_key_of_name(&entry.1));
             first.get_or_insert_with(|| entry.clone());
             last = Some(entry);
         }
@@ -94,7 +94,9 @@ impl SortedSet {
             let (mut place, mut left) = (cursor.seek(&same[0].to_be_bytes()).0, same.len());
             // Members that stay may have this hash too.
             while left > 0
-                && let Some(field) = cursor.get(place).filter(|it| hash_of(&it.name) == same[0])
+                && let Some(field) = cursor
+                    .get(place)
+                    .filter(|it| sort_key_of_name(&it.name) == same[0])
             {
                 if removed.contains(&(sort_key_of_score(score_in(field)), &field.name)) {
                     removals.add(place, field);
