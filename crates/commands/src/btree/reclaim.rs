@@ -12,7 +12,7 @@
 //!    rule only ever applies to a small subtree, and no single removal rewrites a large one.
 //!
 //! Thousands of scattered removals touch nearly every leaf, so flushing them would rewrite the
-//! tree in one batch. They [stop](Pages::push_removals) in the buffers above the leaves instead.
+//! tree in one batch. They [stop](Pages::push_removals) in the buffers of inner pages instead.
 
 use super::buffer::Kind;
 use super::pack::largest_first;
@@ -38,8 +38,10 @@ const BULK_REMOVALS_MIN: usize = 1_024;
 /// The most leaves that such a run rewrites, to free their garbage.
 const BULK_LEAVES_MAX: usize = 512;
 
-/// The size of an inner page with such removals, at most, in pages.
+/// The size of an inner page with such removals, at most, in pages: directly above the leaves, and
+/// higher up. A later write flushes the excess of a higher one through all levels below.
 const BULK_NODE_PAGES_MAX: usize = 64;
+const BULK_UPPER_PAGES_MAX: usize = 8;
 
 impl<E: Entry> Tree<E> {
     /// Applies the rules to the root, if this run has made the tree smaller.
@@ -83,7 +85,7 @@ fn has_mostly_removals<E: Entry>(links: &[Link<E>]) -> bool {
 }
 
 impl Pages {
-    /// Moves removals down to the lowest inner nodes, and writes and frees each of those at once.
+    /// Moves removals down until they fit into an inner node, and writes and frees that at once.
     /// One with much garbage is flushed as usual, while there are `leaves_left` for that. `height`
     /// is that of the node with these links.
     fn push_removals<E: Entry>(
@@ -96,7 +98,11 @@ impl Pages {
         if height < 2 || !has_mostly_removals(links) {
             return;
         }
-        let page_bytes_max = BULK_NODE_PAGES_MAX * writer.sizes.page_bytes_max;
+        let pages_max = match height {
+            2 => BULK_NODE_PAGES_MAX,
+            _ => BULK_UPPER_PAGES_MAX,
+        };
+        let page_bytes_max = pages_max * writer.sizes.page_bytes_max;
         for link in links {
             if !link.is_changed && link.buffer.added_changes() == 0 {
                 continue;
@@ -105,21 +111,22 @@ impl Pages {
             let node = link.node_mut(self);
             let fits = node.page_bytes() <= page_bytes_max;
             let Node::Inner(below) = node else { continue };
-            self.push_removals(below, height - 1, writer, leaves_left);
-            if height > 2 || below.iter().any(|leaf| leaf.is_changed) {
-                continue;
-            }
             let is_bulk = has_mostly_removals(below);
-            for empty in below.extract_if(.., |leaf| leaf.entries == 0) {
-                empty.drop_pages(self, 0);
+            if height == 2 {
+                for empty in below.extract_if(.., |leaf| !leaf.is_changed && leaf.entries == 0) {
+                    empty.drop_pages(self, 0);
+                }
             }
-            let garbage = below.iter().map(|leaf| leaf.buffer.removed_bytes::<E>());
-            if garbage.fold(0, usize::saturating_add) > live_bytes / 2
-                && let Some(left) = leaves_left.checked_sub(below.len())
-            {
-                *leaves_left = left;
-            } else if is_bulk && fits && !below.is_empty() {
+            let garbage = below.iter().map(|child| child.buffer.removed_bytes::<E>());
+            let is_freed =
+                *leaves_left > 0 && garbage.fold(0, usize::saturating_add) > live_bytes / 2;
+            let is_settled = |child: &Link<E>| !child.is_changed && child.entries > 0;
+            if is_bulk && fits && !is_freed && !below.is_empty() && below.iter().all(is_settled) {
                 self.store_and_free(link, writer);
+            } else if height > 2 {
+                self.push_removals(below, height - 1, writer, leaves_left);
+            } else if is_freed {
+                *leaves_left = leaves_left.saturating_sub(below.len());
             }
         }
     }
