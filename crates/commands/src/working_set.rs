@@ -677,7 +677,8 @@ impl WorkingSet {
     /// afterwards.
     pub fn take_results(&mut self) -> impl Iterator<Item = (Bytes, Option<Stored>)> + use<> {
         self.settle();
-        let (is_valid, reader) = (!self.is_out_of_memory(), self.reader.clone());
+        let is_valid = !self.is_out_of_memory();
+        let reader = self.reader.clone();
         let cells = std::mem::take(&mut self.cells);
         cells.into_iter().map(move |(key, cell)| {
             if cell.is_changed && cell.value.is_none() && is_page(&key) {

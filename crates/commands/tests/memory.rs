@@ -195,10 +195,13 @@ fn bytes_of(stored: &Stored) -> usize {
 
 #[test]
 fn a_command_needs_memory_for_its_reply_and_its_writes_and_is_refused_in_time() {
-    let (store, mut failures) = (Store::filled(), String::new());
+    let store = Store::filled();
+    let mut failures = String::new();
     for (case, written_mib_max) in CASES {
-        let (command, mut db) = (words(case, (1..=ELEMENTS).step_by(10)), store.begin());
-        let (mut reply, mut written) = (Reply::Nil, 0);
+        let command = words(case, (1..=ELEMENTS).step_by(10));
+        let mut db = store.begin();
+        let mut reply = Reply::Nil;
+        let mut written = 0;
         let usage = measure(|| {
             reply = db.run(&command).unwrap();
             db.settle();
@@ -222,7 +225,8 @@ fn a_command_needs_memory_for_its_reply_and_its_writes_and_is_refused_in_time() 
         }
     }
     for case in REFUSED {
-        let (command, mut db) = (words(case, []), store.begin());
+        let command = words(case, []);
+        let mut db = store.begin();
         let limit = in_use() + (16 * MIB).cast_signed();
         let free = Arc::new(move || usize::try_from(limit - in_use()).unwrap_or(0));
         db.limit_memory(&PageCache::new(0).with_free_memory(free));

@@ -223,7 +223,8 @@ mod tests {
         record.encode(&mut plain);
         for stored in [&compress(&plain).unwrap()[..], &plain] {
             for length in 0..=stored.len() {
-                let (bytes, value_bytes) = (&stored[..length], stored.len());
+                let bytes = &stored[..length];
+                let value_bytes = stored.len();
                 let header = header_in(&record.key, Head { bytes, value_bytes });
                 assert!(length < HEAD_BYTES || header == Ok(record.header()));
                 let truncated = header_in(&record.key, Head::of(bytes));

@@ -118,7 +118,8 @@ impl Order<'_> {
 
 /// The piece that [`Order::take`] has made an item of.
 fn piece_of(kind: Kind, item: Item) -> Piece {
-    let (name, mut value) = (item.name, item.value);
+    let name = item.name;
+    let mut value = item.value;
     let mut take_last = |length: usize| value.split_off(value.len().saturating_sub(length));
     match kind {
         Kind::Set => Piece::Element(name),

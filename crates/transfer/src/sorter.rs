@@ -62,7 +62,8 @@ impl<'a> Encoded<'a> {
     /// The one at the start of these bytes.
     fn first_in(mut bytes: &'a [u8]) -> Option<Encoded<'a>> {
         let number = bytes.try_get_u64().ok()?;
-        let (name_bytes, value_bytes) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
+        let name_bytes = bytes.try_get_u32().ok()?;
+        let value_bytes = bytes.try_get_u32().ok()?;
         let is_stub = value_bytes == STUB;
         let value_bytes = if is_stub { u64::BITS / 8 } else { value_bytes };
         Some(Encoded {
@@ -179,7 +180,8 @@ impl<'a> Sorter<'a> {
         }
         self.write_run()?;
         drop((self.encoded, self.starts));
-        let (mut spill, mut runs) = (self.spill, self.runs);
+        let mut spill = self.spill;
+        let mut runs = self.runs;
         let merged_max = (self.memory_bytes / (BLOCK_BYTES + INLINE_BYTES_MAX)).max(2);
         while runs.len() > merged_max {
             for group in std::mem::take(&mut runs).chunks(merged_max) {
@@ -351,7 +353,8 @@ mod tests {
             expected.sort_by(|a, b| sort_key(a.number, &a.name).cmp(&sort_key(b.number, &b.name)));
             for memory_bytes in [0, 5_000, 100_000, usize::MAX] {
                 let space = MemorySpace { memory_bytes };
-                let (mut sorter, mut sorted) = (Sorter::new(&space), Vec::new());
+                let mut sorter = Sorter::new(&space);
+                let mut sorted = Vec::new();
                 for item in &items {
                     sorter.add(item.number, &item.name, &item.value).unwrap();
                 }

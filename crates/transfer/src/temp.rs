@@ -126,8 +126,10 @@ impl<'a> Spill<'a> {
 
     fn read_block(&mut self, offset: u64) -> io::Result<(Bytes, u64)> {
         let header = self.bytes_at(offset, HEADER_BYTES)?;
-        let (lengths, mut fields) = (&header[..8], &header[..]);
-        let (stored_bytes, content_bytes) = (fields.get_u32(), fields.get_u32());
+        let lengths = &header[..8];
+        let mut fields = &header[..];
+        let stored_bytes = fields.get_u32();
+        let content_bytes = fields.get_u32();
         let start = offset + HEADER_BYTES as u64;
         let compressed = self.bytes_at(start, stored_bytes as usize)?;
         if fields.get_u64() != checksum(lengths, &compressed) {

@@ -130,7 +130,8 @@ impl<'a, 'b> PageCopy<'a, 'b> {
 impl Tree {
     fn copy(&mut self, contents: &Contents<'_>, spill: &mut Spill<'_>) -> Result<()> {
         let mut layers = contents.layers_of(&self.prefix);
-        let (mut group, mut last) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut last = 0;
         layers.seek(&self.prefix)?;
         while self.groups.len() < GROUPS_MAX
             && let Some((key, summary)) = layers.peek().filter(|it| it.0.starts_with(&self.prefix))

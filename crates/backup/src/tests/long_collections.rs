@@ -38,11 +38,13 @@ fn backed_up(cluster: &Fake) -> (Memory, Manifest) {
 
 #[test]
 fn a_restore_reads_the_backup_once_to_check_it_and_once_to_load_it() {
-    let (cluster, target) = (scattered(), Fake::default());
+    let cluster = scattered();
+    let target = Fake::default();
     let (store, _) = backed_up(&cluster);
     store.downloaded.set(0);
     store.restore(&Restore::default(), &target).unwrap();
-    let (read, stored) = (store.downloaded.get() as u64, store.bytes("data"));
+    let read = store.downloaded.get() as u64;
+    let stored = store.bytes("data");
     assert!(2 * read < 5 * stored, "{read} read of {stored}");
     assert_eq!(content(&target), content(&cluster));
     let members = |cluster: &Fake| cluster.ask(Some(0), "ZSCAN z 0 COUNT 10000");

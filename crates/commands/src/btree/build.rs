@@ -50,8 +50,10 @@ fn chunk_of<E: Entry>(last: Option<&E>, entries: &[E]) -> Link<E> {
 impl<E: Entry> Tree<E> {
     /// A tree of entries that are in order. It ends early if memory runs out.
     pub(crate) fn built(entries: impl Iterator<Item = E>, feed: &PageFeed) -> Tree<E> {
-        let (mut links, mut last) = (Vec::new(), None);
-        let (mut waiting, mut bytes) = (Vec::new(), 0);
+        let mut links = Vec::new();
+        let mut last = None;
+        let mut waiting = Vec::new();
+        let mut bytes = 0;
         for entry in entries {
             // A large entry is alone, and is not copied.
             if !waiting.is_empty() && bytes + entry.bytes() > CHUNK_BYTES {
@@ -59,7 +61,8 @@ impl<E: Entry> Tree<E> {
                     return Tree::default();
                 }
                 links.push(chunk_of(last.as_ref(), &waiting));
-                (last, bytes) = (waiting.pop(), 0);
+                last = waiting.pop();
+                bytes = 0;
                 waiting.clear();
             }
             bytes += entry.bytes();
@@ -114,7 +117,8 @@ impl Pages {
                 continue;
             }
             link.node(self);
-            let (chunk, first) = (link.take_decoded().unwrap_or_default(), links.len());
+            let chunk = link.take_decoded().unwrap_or_default();
+            let first = links.len();
             let page_bytes = writer.sizes.page_bytes_max;
             // Scattered insertions would soon split every full leaf.
             let leaf_bytes = page_bytes - usize::from(E::IS_SCATTERED) * page_bytes / 4;
@@ -156,7 +160,8 @@ fn leaves_of<E: Entry>(from: Bytes, mut chunk: Node<E>, leaf_bytes: usize) -> Ve
         Node::Leaf(leaf) => leaf.sizes(),
         Node::Inner(_) => Vec::new(),
     };
-    let (mut leaves, mut bytes) = (Vec::new(), 0);
+    let mut leaves = Vec::new();
+    let mut bytes = 0;
     for (place, size) in sizes.into_iter().enumerate().rev() {
         if bytes > 0 && bytes + size > leaf_bytes {
             leaves.push(chunk.split_off(place + 1));

@@ -146,7 +146,8 @@ impl LocalPages {
         let mut families = self.parents.iter().map(|page| children(page, link.0));
         let siblings = families.find(|it| it.contains(&link)).unwrap_or_default();
         let mut sides = siblings.split(|it| *it == link);
-        let (before, after) = (sides.next().unwrap_or(&[]), sides.next().unwrap_or(&[]));
+        let before = sides.next().unwrap_or(&[]);
+        let after = sides.next().unwrap_or(&[]);
         let count = AHEAD_MAX.min(FIRST_AHEAD + self.used);
         let lacking = |link: &(PageName, u64)| (!has(link)).then_some(link.0);
         if before.last().is_none_or(&has) {

@@ -161,7 +161,9 @@ impl Pages {
         }
         let known = cache.get(&name).filter(|known| known.hash == page.hash);
         Some(known.unwrap_or_else(|| {
-            let (hash, bytes, index) = (page.hash, Bytes::copy_from_slice(&page.bytes), None);
+            let hash = page.hash;
+            let bytes = Bytes::copy_from_slice(&page.bytes);
+            let index = None;
             let copy = Arc::new(Page { hash, bytes, index });
             cache.insert(name, copy.clone());
             copy
@@ -204,8 +206,10 @@ impl PageReader {
 
     pub(crate) fn set_sources(&self, sources: PageSources) {
         let pages = &mut *self.0.borrow_mut();
-        (pages.cache, pages.local) = (sources.cache, sources.local);
-        (pages.lent_max, pages.read_bytes_max) = (sources.pages_max, Some(sources.bytes_max));
+        pages.cache = sources.cache;
+        pages.local = sources.local;
+        pages.lent_max = sources.pages_max;
+        pages.read_bytes_max = Some(sources.bytes_max);
         pages.keeps_read_pages = true;
     }
 

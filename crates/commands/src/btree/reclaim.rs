@@ -73,7 +73,8 @@ impl<E: Entry> Tree<E> {
 /// Whether the changes that this run has buffered in a node are mostly removals. An update of a
 /// sorted tree is a removal and an insertion.
 fn has_mostly_removals<E: Entry>(links: &[Link<E>]) -> bool {
-    let (mut all, mut removals) = (0, 0);
+    let mut all = 0;
+    let mut removals = 0;
     for link in links {
         let mut kinds = Vec::new();
         link.buffer.replay::<E>(|_, change| kinds.push(change.kind));

@@ -112,7 +112,8 @@ impl<E: Entry> Tree<E> {
         feed: &PageFeed,
         mut is_removed: impl FnMut(&E) -> bool,
     ) -> usize {
-        let (mut cursor, mut removals) = (self.cursor(feed), Removals::default());
+        let mut cursor = self.cursor(feed);
+        let mut removals = Removals::default();
         for sort_key in sort_keys.take_while(|_| !feed.is_out_of_memory()) {
             if let (place, Some(entry)) = cursor.seek(&sort_key)
                 && is_removed(&entry)

@@ -31,7 +31,8 @@ impl<E: Entry> Tree<E> {
 
     /// The entries at these positions. For a short range, no page is decoded.
     pub(crate) fn read_range(&self, places: Range<usize>) -> impl DoubleEndedIterator<Item = E> {
-        let (mut copied, mut decoded) = (Vec::new(), places.clone());
+        let mut copied = Vec::new();
+        let mut decoded = places.clone();
         if self.location().is_some() && self.bytes_of(places.len()) <= COPIED_BYTES_MAX {
             let mut encoded = Vec::with_capacity(self.bytes_of(places.len()));
             let _ = self.scan(places, &mut |entry| {

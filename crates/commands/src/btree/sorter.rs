@@ -75,7 +75,8 @@ impl<'a, E: Entry> Sorter<'a, E> {
             return self.waiting.clear();
         }
         self.waiting.sort_by_cached_key(Entry::sort_key);
-        let (mut segments, mut segment) = (Vec::new(), BytesMut::new());
+        let mut segments = Vec::new();
+        let mut segment = BytesMut::new();
         let mut entries = self.waiting.drain(..);
         while let Some(entry) = entries.next() {
             entry.put(&mut segment);

@@ -111,7 +111,8 @@ fn compare(filled: &Bench, bulk: &str, single: &str, is_taken: fn(usize) -> bool
 
 #[test]
 fn many_members_leave_both_trees_of_a_sorted_set() {
-    let (bench, zrem) = (filled(&[ZSET]), "ZREM k {@}");
+    let bench = filled(&[ZSET]);
+    let zrem = "ZREM k {@}";
     compare(&bench, "ZREMRANGEBYSCORE k -inf (400", zrem, |it| {
         it < 1_200
     });
@@ -167,7 +168,8 @@ fn lrem_removes_scattered_elements_and_long_runs() {
 #[test]
 fn many_entries_leave_a_stream_and_its_pending_lists() {
     let bench = filled(&STREAM);
-    let (xack, delete) = ("XACK k g {#}", "XDELEX k DELREF IDS 1 {#}");
+    let xack = "XACK k g {#}";
+    let delete = "XDELEX k DELREF IDS 1 {#}";
     let acknowledged = format!("{xack}; XTRIM k MAXLEN 0 ACKED");
     compare(&bench, &acknowledged, delete, |it| {
         it % 2 == 0 || it < 2_500

@@ -440,10 +440,8 @@ fn lpos(call: &mut Call<'_>) -> Outcome {
         Some(count) => count,
     };
     let passed = rank.unsigned_abs() as usize - 1;
-    let (side, feed) = (
-        if rank > 0 { Side::Left } else { Side::Right },
-        call.db.feed(),
-    );
+    let side = if rank > 0 { Side::Left } else { Side::Right };
+    let feed = call.db.feed();
     let list = call.see::<List>(1)?.into_iter();
     let found = list.flat_map(|list| list.places_of(element, (side, looks_max), &feed));
     let mut found = found.skip(passed).take(wanted).map(Reply::length);

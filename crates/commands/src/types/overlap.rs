@@ -195,7 +195,8 @@ impl<'a> Operand<'a> {
         if let Some((tree, score_in)) = by_hash(data) {
             let mut cursor = tree.cursor(slice.feed);
             let mut before = |hash: u64| cursor.seek(&hash.to_be_bytes()).0;
-            let (first, next) = (*slice.hashes.start(), slice.hashes.end().checked_add(1));
+            let first = *slice.hashes.start();
+            let next = slice.hashes.end().checked_add(1);
             let start = if first > 0 { before(first) } else { 0 };
             let fields = tree.walk(start..next.map_or(self.len, before), slice.feed);
             return fields.for_each(|(_, field)| visit(&field.name, score_in(&field)));
@@ -239,7 +240,8 @@ impl<'a> Operand<'a> {
             _ if candidates.is_empty() => {}
             (_, Some((tree, score_in))) if is_long => {
                 let members = members.map(|(index, member)| (Field::sort_key_of(member), index));
-                let (mut members, mut cursor) = (Vec::from_iter(members), tree.cursor(slice.feed));
+                let mut members = Vec::from_iter(members);
+                let mut cursor = tree.cursor(slice.feed);
                 members.sort_unstable();
                 for (sort_key, index) in members {
                     if let (_, Some(field)) = cursor.seek(&sort_key) {
@@ -298,7 +300,8 @@ pub(super) fn count_common(
     let Some((smallest, others)) = operands.split_first() else {
         return 0;
     };
-    let (feed, mut count) = (db.feed(), 0);
+    let feed = db.feed();
+    let mut count = 0;
     let mut slices = Slices::new(&operands, 1, &feed);
     // The first slice probably has enough candidates.
     let wanted = limit.saturating_mul(2).min(smallest.len).max(1) as u128;

@@ -200,7 +200,8 @@ fn smembers(call: &mut Call<'_>) -> Outcome {
 fn spop(call: &mut Call<'_>) -> Outcome {
     let count = call.optional_count()?;
     let mut random = call.db.random().split();
-    let (mut taken, feed) = (Vec::new(), call.db.feed());
+    let mut taken = Vec::new();
+    let feed = call.db.feed();
     if let Some(set) = call.edit::<Set>(1)? {
         let draw = Draw::Different(count.unwrap_or(1));
         taken = set.take(&draw.places(set.len(), 1, &mut random, &feed)?, &feed);

@@ -240,7 +240,8 @@ fn elements_at(
         false => options.places(usize::MAX, false).end,
     };
     let data = call.db.open(call.word(1), kind)?.into_iter();
-    let (mut elements, mut no_keys) = (Vec::new(), None);
+    let mut elements = Vec::new();
+    let mut no_keys = None;
     for element in data.flat_map(|data| elements_of(data, places, feed)) {
         if elements.len() >= kept_while_sorting(wanted) {
             feed.reserve_reply(0, elements.len() * SORTED_BYTES)?;

@@ -186,7 +186,8 @@ impl Snapshot {
     /// Begins with the record that the previous command on the same key was answered from, if any.
     pub(crate) fn follow(&mut self, previous: &Snapshot) {
         self.pages = previous.pages.clone();
-        (self.next, self.database) = (0, previous.database);
+        self.next = 0;
+        self.database = previous.database;
         if previous.is_answered_from_read {
             self.found[0] = previous.found[0].clone();
             (self.versions[0], self.next) = (previous.versions[0], 1);
@@ -288,7 +289,8 @@ impl Snapshot {
             return Evaluated::TooLarge;
         }
         db.settle();
-        let (placed, lent) = (self.keys.len() - self.named, db.pages_lent());
+        let placed = self.keys.len() - self.named;
+        let lent = db.pages_lent();
         let missing_pages = db.missing().iter().filter(|key| is_page(key)).count();
         let needs_many = lent >= lent_max || placed + missing_pages > FEW_PAGES;
         match (db.missing(), db.is_torn()) {
@@ -311,7 +313,8 @@ impl Snapshot {
                 return;
             }
             Evaluated::Long => {
-                (self.is_long, self.is_evaluation_due) = (true, true);
+                self.is_long = true;
+                self.is_evaluation_due = true;
                 return;
             }
             Evaluated::TooLarge => return self.fail_as_too_large(),
@@ -438,7 +441,9 @@ mod tests {
         let mut job = Snapshot::new(vec!["k".into()], Program::builtin(words("GET k")));
         let page = |number| Bytes::from(format!("\0p{{{number:031}"));
         let (missing, is_torn, mut wanted) = ((0..800).map(page).collect(), false, Vec::new());
-        (job.next, job.database, job.is_long) = (1, Some(0), true);
+        job.next = 1;
+        job.database = Some(0);
+        job.is_long = true;
         job.on_evaluated(Evaluated::Incomplete { missing, is_torn }, &mut wanted);
         (job, wanted)
     }

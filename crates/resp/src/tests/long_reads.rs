@@ -96,7 +96,8 @@ impl Node {
 
     /// Runs a command, and checks its reply.
     fn cost_of(&mut self, command: &str) -> Cost {
-        let (client, mut cost) = (&mut self.client, Cost::default());
+        let client = &mut self.client;
+        let mut cost = Cost::default();
         client.core.log.clear();
         client.send(format!("{command}\r\n").as_bytes());
         client.answer_all();
@@ -122,10 +123,8 @@ impl Node {
     fn replace_page(&mut self, hlc: u64) {
         let middle = self.pages / 2;
         let page = self.replica().records.values_mut().nth(middle).unwrap();
-        (page.version, page.body) = (
-            version(hlc),
-            Body::Collection(Collection::Page, "\0".into()),
-        );
+        page.version = version(hlc);
+        page.body = Body::Collection(Collection::Page, "\0".into());
     }
 }
 
@@ -150,7 +149,8 @@ fn a_long_read_runs_once_and_the_next_one_uses_the_cache() {
             assert!(first.tasks == 1 && first.asked <= 64, "{read}: {first:?}");
             assert!(first.reads <= node.pages, "{read}: {first:?}");
             assert!(first.waits <= first.reads / 4, "{read}: {first:?}");
-            let (tasks, none) = (1, Cost::default());
+            let tasks = 1;
+            let none = Cost::default();
             assert_eq!(node.cost_of(read), Cost { tasks, ..none }, "{read}");
         }
     }

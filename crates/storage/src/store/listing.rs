@@ -119,7 +119,8 @@ struct EnginePass {
 impl EnginePass {
     /// Returns whether the pass goes on: it has neither enough keys, nor has it cost enough.
     fn take(&mut self, visited: Visited, limit: usize) -> bool {
-        let (header, is_live) = (&visited.header, is_live_key(&visited.header));
+        let header = &visited.header;
+        let is_live = is_live_key(&visited.header);
         self.cost += visited.cost;
         if self.page.headers.len() + usize::from(is_live) >= limit || self.cost >= PAGE_COST_MAX {
             self.page.end = Some(header.key.clone());
@@ -193,7 +194,8 @@ impl StoreReader {
     /// As [`StoreReader::get`].
     pub fn header(&self, key: &[u8]) -> Result<Option<Record>, StoreError> {
         let record = self.get_or(key, || {
-            let (partition, mut found) = (self.partition_of(key), None);
+            let partition = self.partition_of(key);
+            let mut found = None;
             let from = engine_key(partition, Keyspace::Eventual, key);
             let to = successor(&from);
             self.visit_headers(partition, (from, &to), |visited| {
@@ -221,7 +223,8 @@ impl StoreReader {
             return Ok(Some(Bytes::copy_from_slice(key)));
         }
         let (from, to) = (span.engine_key(&span.start()), span.engine_end());
-        let (mut cost, mut last) = (0, None);
+        let mut cost = 0;
+        let mut last = None;
         self.visit_headers(span.partition, (from, &to), |visited| {
             let key = visited.header.key;
             cost += visited.cost;

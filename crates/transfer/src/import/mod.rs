@@ -252,7 +252,8 @@ impl Sink for Importer<'_> {
         };
         open.check(&piece)?;
         let Some(why) = open.excess(&piece, &self.rules) else {
-            let (keyspace, loader) = (open.keyspace, &mut self.loader);
+            let keyspace = open.keyspace;
+            let loader = &mut self.loader;
             return open
                 .load
                 .piece(piece, &mut |it| push_on_key(loader, keyspace, it));
@@ -279,7 +280,8 @@ impl Sink for Importer<'_> {
         let expiry = open.load.key().expires_at_ms;
         self.survey.expired += u64::from(expiry.is_some_and(|ms| ms < self.rules.now_ms));
         self.survey.keyspaces.insert(open.keyspace);
-        let (keyspace, loader) = (open.keyspace, &mut self.loader);
+        let keyspace = open.keyspace;
+        let loader = &mut self.loader;
         open.load.end(&mut |it| push_on_key(loader, keyspace, it))
     }
 

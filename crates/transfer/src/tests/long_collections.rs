@@ -68,7 +68,8 @@ fn commands(kind: Kind, pieces: &[Piece], memory_bytes: Option<usize>) -> Vec<Ve
         space,
         splits_sorted_sets: true,
     });
-    let (mut load, mut commands) = (KeyLoad::new(key(kind), Some(0), sorting), Vec::new());
+    let mut load = KeyLoad::new(key(kind), Some(0), sorting);
+    let mut commands = Vec::new();
     let mut push = |command| {
         commands.push(command);
         Ok(())
@@ -93,7 +94,8 @@ fn distinct(pieces: &[Piece]) -> Vec<Piece> {
 }
 
 fn assert_has(cluster: &Fake, keyspace: Keyspace, kind: Kind, pieces: &[Piece]) {
-    let (pieces, mut digest) = (distinct(pieces), digest::Digest::new(0));
+    let pieces = distinct(pieces);
+    let mut digest = digest::Digest::new(0);
     hand_over(kind, &pieces, &mut digest).unwrap();
     let found = content(cluster).into_values();
     assert!(found.eq(digest.summary), "{kind:?}");
@@ -109,13 +111,15 @@ fn assert_has(cluster: &Fake, keyspace: Keyspace, kind: Kind, pieces: &[Piece]) 
 #[test]
 fn a_page_is_written_about_once_and_hardly_read() {
     for kind in [Kind::Hash, Kind::Set, Kind::SortedSet] {
-        let (cluster, pieces) = (cluster(), pieces(kind, 40_000, u64::MAX));
+        let cluster = cluster();
+        let pieces = pieces(kind, 40_000, u64::MAX);
         load(&cluster, Mapping::All, kind, &pieces).unwrap();
         let records = cluster.snapshot();
         let values = records.iter().filter_map(|record| record.value());
         let stored: usize = values.map(Bytes::len).sum();
         let inner = cluster.lock();
-        let (read, written) = (inner.read_bytes, inner.written_bytes);
+        let read = inner.read_bytes;
+        let written = inner.written_bytes;
         assert!(2 * read < stored, "{kind:?}: {read} read for {stored}");
         assert!(2 * written < 3 * stored, "{kind:?}: {written} for {stored}");
     }
@@ -125,7 +129,8 @@ fn a_page_is_written_about_once_and_hardly_read() {
 fn the_last_of_repeated_names_stays_however_often_a_load_is_interrupted() {
     let mut crashes = 0;
     for (seed, kind) in (0..).zip([Kind::Hash, Kind::Set, Kind::SortedSet].repeat(4)) {
-        let (cluster, pieces) = (cluster(), pieces(kind, 5_500, [200, 2_000][seed % 2]));
+        let cluster = cluster();
+        let pieces = pieces(kind, 5_500, [200, 2_000][seed % 2]);
         let keyspace = (seed < 6).then_some(0);
         cluster.lock().faults = Some(SplitMix64::new(seed as u64));
         cluster.lock().is_old = seed % 5 == 0;
@@ -140,7 +145,8 @@ fn the_last_of_repeated_names_stays_however_often_a_load_is_interrupted() {
 
 #[test]
 fn fields_keep_their_expiries() {
-    let (cluster, pieces) = (cluster(), pieces(Kind::ExpiringHash, 4_500, u64::MAX));
+    let cluster = cluster();
+    let pieces = pieces(Kind::ExpiringHash, 4_500, u64::MAX);
     load(&cluster, Mapping::All, Kind::ExpiringHash, &pieces).unwrap();
     assert_has(&cluster, Some(0), Kind::ExpiringHash, &pieces);
 }

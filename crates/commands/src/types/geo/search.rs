@@ -315,7 +315,8 @@ impl Search {
             }
             hits.truncate(count);
         };
-        let (mut hits, most) = (Vec::new(), if self.any { count } else { usize::MAX });
+        let mut hits = Vec::new();
+        let most = if self.any { count } else { usize::MAX };
         for hit in self.near(set, feed).take(most) {
             if hits.len() >= kept_while_sorting(count) {
                 keep_first(&mut hits);
@@ -350,7 +351,8 @@ fn search(call: &mut Call<'_>, kind: Kind) -> Outcome {
     call.db.see::<SortedSet>(key)?;
     let search = Search::parse(call, kind, key)?;
     let unit_m = search.shape.map_or(1.0, |shape| shape.unit_m);
-    let (none, feed) = (SortedSet::default(), call.db.feed());
+    let none = SortedSet::default();
+    let feed = call.db.feed();
     let set = call.db.see::<SortedSet>(key)?.unwrap_or(&none);
     let Some(target) = &search.target else {
         let hits = search.hits(set, &feed);

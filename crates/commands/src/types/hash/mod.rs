@@ -281,7 +281,8 @@ impl Hash {
             }
             None => Box::new(self.at(others).map(|it| (it.0.clone(), it.1.clone()))),
         };
-        let (mut timed, mut others) = (timed.into_iter().flatten(), others);
+        let mut timed = timed.into_iter().flatten();
+        let mut others = others;
         let next = |place| match place < live.len() {
             true => timed.next(),
             false => others.next(),

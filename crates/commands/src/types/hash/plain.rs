@@ -143,7 +143,8 @@ fn hrandfield(call: &mut Call<'_>) -> Outcome {
     }
     let words = call.len();
     let mut random = call.db.random().split();
-    let (feed, strings) = (call.db.feed(), 1 + usize::from(are_values_wanted));
+    let feed = call.db.feed();
+    let strings = 1 + usize::from(are_values_wanted);
     let hash = call.see::<Hash>(1)?;
     let places = draw.places(hash.map_or(0, Hash::len), strings, &mut random, &feed)?;
     let drawn = hash.map(|hash| hash.pick(places, are_values_wanted, &feed));

@@ -90,7 +90,8 @@ impl Stream {
             let mut lists = lists.iter_mut();
             lists.any(|list| list.seek(&id.sort_key()).1.is_some())
         };
-        let (mut removals, mut start) = (Removals::default(), 0);
+        let mut removals = Removals::default();
+        let mut start = 0;
         // The window doubles, so that missing pages are asked for in few rounds.
         while removals.len() < count && start < end && !feed.is_in_vain() {
             let wanted = count - removals.len();

@@ -290,7 +290,8 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xtrim(call: &mut Call<'_>) -> Outcome {
-    let (options, feed) = (options(call.words, false)?, call.db.feed());
+    let options = options(call.words, false)?;
+    let feed = call.db.feed();
     let (Some(stream), Some(trim)) = (call.edit::<Stream>(1)?, &options.trim) else {
         return count_of(0);
     };
@@ -340,7 +341,8 @@ fn xrevrange(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xdel(call: &mut Call<'_>) -> Outcome {
-    let (words, feed) = (call.rest(2), call.db.feed());
+    let words = call.rest(2);
+    let feed = call.db.feed();
     let Some(stream) = call.edit::<Stream>(1)? else {
         return count_of(0);
     };
@@ -349,10 +351,8 @@ fn xdel(call: &mut Call<'_>) -> Outcome {
         ids.into_iter().filter(|id| stream.delete(*id)).count()
     } else {
         ids.sort_unstable();
-        let (sort_keys, greatest) = (
-            ids.iter().map(|id| id.sort_key()),
-            &mut stream.greatest_deleted,
-        );
+        let sort_keys = ids.iter().map(|id| id.sort_key());
+        let greatest = &mut stream.greatest_deleted;
         (stream.entries).take_out_all(sort_keys, &feed, |(id, _)| {
             *greatest = (*id).max(*greatest);
             true

@@ -278,7 +278,8 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
             word => Some(id(word)?),
         });
     }
-    let (now_ms, feed) = (call.db.now_ms(), call.db.feed());
+    let now_ms = call.db.now_ms();
+    let feed = call.db.feed();
     let mut read = Vec::new();
     for (key, after) in reading.keys.iter().zip(after) {
         let Some(stream) = call.db.edit::<Stream>(key)? else {
@@ -349,7 +350,8 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         wanted = Some((first, last, count));
     }
     let consumer = call.rest(at + 3).first();
-    let (now_ms, feed) = (call.db.now_ms(), call.db.feed());
+    let now_ms = call.db.now_ms();
+    let feed = call.db.feed();
     let group = named_group(call)?;
     let Some((first, last, count)) = wanted else {
         let Some((first, last)) = group.pending.ends() else {

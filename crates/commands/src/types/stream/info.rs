@@ -125,7 +125,8 @@ fn stream_info(call: &mut Call<'_>) -> Outcome {
         }
         _ => return Err(call.spec.wrong_options(call.word(1))),
     };
-    let (now_ms, feed) = (call.db.now_ms(), call.db.feed());
+    let now_ms = call.db.now_ms();
+    let feed = call.db.feed();
     let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
     let mut told = head(stream, now_ms);
     match full {

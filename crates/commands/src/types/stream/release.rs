@@ -111,7 +111,8 @@ fn xnack(call: &mut Call<'_>) -> Outcome {
         b"FATAL" => |_| DELIVERIES_MAX,
         _ => return Err("ERR mode must be SILENT, FAIL, or FATAL".into()),
     };
-    let (release, feed) = (Release::parse(call)?, call.db.feed());
+    let release = Release::parse(call)?;
+    let feed = call.db.feed();
     let stream = call.edit::<Stream>(1)?.ok_or_else(|| no_group(key, name))?;
     let group = stream.groups.get_mut(name);
     let list = &mut group.ok_or_else(|| no_group(key, name))?.pending;

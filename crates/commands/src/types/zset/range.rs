@@ -272,7 +272,8 @@ fn zrange(call: &mut Call<'_>) -> Outcome {
 }
 
 fn zrangestore(call: &mut Call<'_>) -> Outcome {
-    let (mut result, feed) = (SortedSet::default(), call.db.feed());
+    let mut result = SortedSet::default();
+    let feed = call.db.feed();
     if let Some((set, places)) = select(call, 2, &mut Options::default(), &feed)? {
         let entries = set.entries.walk(places, &feed);
         result = SortedSet::sorted(entries.map(|(_, entry)| entry), &feed);
@@ -292,7 +293,8 @@ fn count(call: &mut Call<'_>, by: By) -> Outcome {
 
 fn remove(call: &mut Call<'_>, by: By, event: &'static str) -> Outcome {
     let part = Part::parse(call, by, (2, 3))?;
-    let (mut removed, feed) = (0, call.db.feed());
+    let mut removed = 0;
+    let feed = call.db.feed();
     if let Some(set) = call.edit::<SortedSet>(1)? {
         let places = part.places(set, false, &feed);
         removed = places.len();

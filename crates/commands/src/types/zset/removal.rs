@@ -79,19 +79,24 @@ impl SortedSet {
         };
         feed.reserve(places.len() * size_of::<u64>())
             .then_some(())?;
-        let (mut hashes, mut first, mut last) = (Vec::with_capacity(places.len()), None, None);
+        let mut hashes = Vec::with_capacity(places.len());
+        let mut first = None;
+        let mut last = None;
         for (_, entry) in self.entries.walk(places, feed) {
             hashes.push(sort_key_of_name(&entry.1));
             first.get_or_insert_with(|| entry.clone());
             last = Some(entry);
         }
         hashes.sort_unstable();
-        let (first, last) = (first?, last?);
+        let first = first?;
+        let last = last?;
         let rank = |score, member| (sort_key_of_score(score), member);
         let removed = rank(first.0, &first.1)..=rank(last.0, &last.1);
-        let (mut cursor, mut removals) = (index.cursor(feed), Removals::default());
+        let mut cursor = index.cursor(feed);
+        let mut removals = Removals::default();
         for same in hashes.chunk_by(|one, next| one == next) {
-            let (mut place, mut left) = (cursor.seek(&same[0].to_be_bytes()).0, same.len());
+            let mut place = cursor.seek(&same[0].to_be_bytes()).0;
+            let mut left = same.len();
             // Members that stay may have this hash too.
             while left > 0
                 && let Some(field) = cursor

@@ -145,7 +145,8 @@ fn the_scrub_names_a_file_that_it_cannot_read_for_another_reason_than_a_bad_sect
 fn a_listing_reads_no_blob_file() {
     let (root, store) = on_disk();
     fs::write(file_in(&root, "blobs"), b"").unwrap();
-    let (reader, mut keys) = (store.reader(), 0);
+    let reader = store.reader();
+    let mut keys = 0;
     for partition in (1..4).map(PartitionId) {
         let span = KeySpan {
             partition,

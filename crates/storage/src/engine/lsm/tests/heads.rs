@@ -14,7 +14,8 @@ fn run() -> Vec<RunItem> {
 
 /// Checks all heads, and returns the number of those that are whole large values.
 fn visit(engine: &LsmEngine) -> Result<usize, EngineError> {
-    let (mut expected, mut whole) = (run().into_iter(), 0);
+    let mut expected = run().into_iter();
+    let mut whole = 0;
     engine.visit_heads((b"", b"z"), &mut |key, head| {
         let (expected_key, value) = expected.next().unwrap();
         let value = value.unwrap();
