@@ -65,6 +65,12 @@ impl Share {
         (2 * self.usage.live_bytes).saturating_sub(self.base_bytes)
     }
 
+    /// The part of those that it needs first: for what it holds, and an eighth more.
+    fn needed_bytes(&self) -> usize {
+        let needed = (self.usage.bytes / 8 * 9).saturating_sub(self.base_bytes);
+        needed.min(self.wanted_bytes())
+    }
+
     fn weight(&self) -> f64 {
         self.recent_hits + 1.0
     }
@@ -120,22 +126,27 @@ impl CacheShares {
             // A cache may fill its base at any time.
             let beyond_base = |share: &Share| share.usage.bytes as i64 - share.base_bytes as i64;
             let taken: i64 = self.shares.iter().map(beyond_base).sum();
-            self.divide(usize::try_from(taken + spare_bytes()).unwrap_or(0));
+            let bytes = usize::try_from(taken + spare_bytes()).unwrap_or(0);
+            // Otherwise the room that one cache leaves empty would keep the other small.
+            let left = self.divide(bytes, Share::needed_bytes);
+            self.divide(left, |share| share.wanted_bytes() - share.needed_bytes());
         }
     }
 
-    /// The most modest cache is served first, and what it leaves goes to the others.
-    fn divide(&mut self, mut bytes: usize) {
-        let demand = |share: &Share| share.wanted_bytes() as f64 / share.weight();
+    /// Gives each cache up to what it `asks` for, and returns the rest. The most modest one is
+    /// served first, and what it leaves goes to the others.
+    fn divide(&mut self, mut bytes: usize, asks: fn(&Share) -> usize) -> usize {
+        let demand = |share: &Share| asks(share) as f64 / share.weight();
         let mut waiting = Vec::from_iter(&mut self.shares);
         waiting.sort_by(|one, other| demand(other).total_cmp(&demand(one)));
         while let Some(share) = waiting.pop() {
             let others: f64 = waiting.iter().map(|other| other.weight()).sum();
             let part = bytes as f64 * (share.weight() / (share.weight() + others));
-            let given = share.wanted_bytes().min(part as usize).min(bytes);
+            let given = asks(share).min(part as usize).min(bytes);
             share.capacity += given;
             bytes -= given;
         }
+        bytes
     }
 }
 

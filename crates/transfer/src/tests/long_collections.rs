@@ -24,7 +24,8 @@ fn pieces(kind: Kind, count: u64, names: u64) -> Vec<Piece> {
     let piece = |_| {
         let name = Bytes::from(format!("{:040}", random.below(names)));
         let value = random.below(1_000_000);
-        let at_ms = (kind == Kind::ExpiringHash && value % 2 == 0).then_some(2 * NOW_MS + value);
+        let at_ms =
+            (kind == Kind::ExpiringHash && value.is_multiple_of(2)).then_some(2 * NOW_MS + value);
         match kind {
             Kind::Set => Piece::Element(name),
             Kind::SortedSet => Piece::Member(name, (value % 5_000) as f64 - 100.5),
