@@ -45,9 +45,10 @@ const ROUNDS_MAX: usize = 6;
 /// overtake it twice.
 const FEW_PAGES: usize = 64;
 
-/// A short read may take [`FEW_PAGES`] from the cache, and one more for each of up to so many
-/// arguments: a lookup uses only one entry of its leaf.
-const LOOKUPS_MAX: usize = 512;
+/// A short read may take [`FEW_PAGES`] from the cache, and some more for each of up to so many
+/// arguments: a lookup uses only one entry of its leaf, and one link of the parent.
+const LOOKUPS_MAX: usize = 256;
+const LOOKUP_PAGES: usize = 2;
 
 /// The result of running a command on what it has read so far.
 #[derive(Debug)]
@@ -268,7 +269,7 @@ impl Snapshot {
         let values = self.found.iter().take(self.named).flatten();
         let value_bytes: usize = values.map(|found| bytes_of(&found.body)).sum();
         let page_bytes_max = self.bytes_max().saturating_sub(value_bytes);
-        let lent_max = FEW_PAGES + self.program.words().len().min(LOOKUPS_MAX);
+        let lent_max = FEW_PAGES + LOOKUP_PAGES * self.program.words().len().min(LOOKUPS_MAX);
         let store = store.filter(|_| self.is_long);
         db.read_pages_from(PageSources {
             cache: self.pages.clone(),
@@ -508,13 +509,15 @@ mod tests {
         job.pages = Some(PageCache::new(1 << 20));
         let mut next = Snapshot::new(job.keys.clone(), job.program.clone());
         next.pages = job.pages.clone();
-        let (mut wanted, mut asked_of_one, mut asked_of_more) = (Vec::new(), 0, 0);
+        let mut wanted = Vec::new();
+        let mut asked_of_one = 0;
+        let mut asked_of_more = Vec::new();
         job.start(Now::default(), &mut wanted);
         while let Some((part, Op::Get { key })) = wanted.pop() {
             let is_of_one = job.needs_one_replica(part);
             assert!(!is_of_one || is_page(&key));
             asked_of_one += usize::from(is_of_one);
-            asked_of_more += usize::from(!is_of_one && is_page(&key));
+            asked_of_more.extend((!is_of_one).then(|| key.clone()));
             // The one replica has missed the first; before that comes the one that names its owner.
             let is_missed = is_of_one && Some(&key) == keys.keys().nth(1);
             let found = keys.get(&key).filter(|_| !is_missed);
@@ -533,7 +536,8 @@ mod tests {
                 job.on_evaluated(job.evaluate(None), &mut wanted);
             }
         }
-        assert!(asked_of_one > 5 && asked_of_more > 5);
+        assert!(asked_of_one > 5);
+        assert!(asked_of_more.contains(keys.keys().nth(1).unwrap()));
         // Whoever comes next reads the collection's record alone.
         next.found[0] = job.found[0].clone();
         next.on_evaluated(next.evaluate(None), &mut wanted);
