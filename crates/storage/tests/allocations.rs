@@ -90,5 +90,5 @@ fn merges_and_reads_allocate_no_more_than_they_did() {
 
 const MERGE: f64 = 0.15;
 const READ: f64 = 0.0;
-/// A shard of the cache may grow its list of pieces once.
-const FIRST_READ: f64 = 0.01;
+/// Each of the 256 shards of the cache allocates once, to share its open chunk.
+const FIRST_READ: f64 = 256.0 / KEYS as f64;
