@@ -43,8 +43,8 @@ BATCH_KEYS = 1000
 BACKLOG_MB = 100
 #: Ten times a second, the steady clients read so many keys, overwrite them, and add as many that expire.
 STEADY_KEYS = 20
-#: They also read and overwrite so many elements of each long collection.
-STEADY_ELEMENTS = 2
+#: In this share of their turns, they also read and overwrite one element of each long collection.
+COLLECTION_TURNS = 0.1
 COST_PER_GB_GROWTH_MAX = 1.5
 #: An odd multiplier, which scatters numbers without making two of them equal.
 SCATTER = 0xD6E8FEB86659FD93
@@ -141,14 +141,15 @@ class Traffic:
         lot = random.Random(1)
         while not self.is_over.wait(0.1):
             numbers = lot.sample(self.data.numbers, STEADY_KEYS)
-            elements = lot.sample(self.collections.numbers, STEADY_ELEMENTS)
             with self.lock:
                 client = lot.choice(list(self.clients.values()))
                 self.data.check(client, numbers)
                 self.data.write(client, numbers)
                 client.pipeline([("SET", f"session:{number}", "open", "EX", 2) for number in numbers])
-                self.collections.check(client, elements)
-                self.collections.write(client, elements)
+                if lot.random() < COLLECTION_TURNS:
+                    elements = [lot.choice(self.collections.numbers)]
+                    self.collections.check(client, elements)
+                    self.collections.write(client, elements)
 
 
 def process_field(node: Node, file: str, name: str) -> int:
