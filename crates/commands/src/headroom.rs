@@ -87,9 +87,10 @@ impl PageFeed {
     /// Refuses a command before it collects so many strings, of so many bytes together.
     pub(crate) fn reserve_reply(&self, strings: usize, bytes: usize) -> Result<(), Refusal> {
         let all = strings.saturating_mul(REPLY_STRING_BYTES);
-        match self.reserve(all.saturating_add(bytes)) {
-            true => Ok(()),
-            false => Err(OUT_OF_MEMORY.into()),
+        if self.reserve(all.saturating_add(bytes)) {
+            Ok(())
+        } else {
+            Err(OUT_OF_MEMORY.into())
         }
     }
 }

@@ -132,7 +132,9 @@ impl Source for Store {
     fn find(&self, key: &Bytes) -> Option<Option<Found>> {
         Some(self.records.borrow().get(key).map(|stored| Found {
             body: match &stored.body {
-                Body::Collection(kind, it) => Body::Collection(*kind, Bytes::copy_from_slice(it)),
+                Body::Collection(kind, content) => {
+                    Body::Collection(*kind, Bytes::copy_from_slice(content))
+                }
                 other => other.clone(),
             },
             expires_at_ms: stored.expires_at_ms,
@@ -156,13 +158,17 @@ impl Store {
 
     fn filled() -> Rc<Store> {
         let store = Rc::new(Store::default());
-        for template in SOURCES.iter().flat_map(|it| it.split("; ")) {
+        for template in SOURCES.iter().flat_map(|source| source.split("; ")) {
             let mut db = store.begin();
             match template.strip_prefix("EACH ") {
-                Some(one) => (1..=ELEMENTS).for_each(|it| drop(db.run(&words(one, [it])).unwrap())),
+                Some(one) => {
+                    (1..=ELEMENTS).for_each(|number| drop(db.run(&words(one, [number])).unwrap()))
+                }
                 None => drop(db.run(&words(template, 1..=ELEMENTS)).unwrap()),
             }
-            let written = db.into_results().filter_map(|(key, it)| Some((key, it?)));
+            let written = db
+                .into_results()
+                .filter_map(|(key, stored)| Some((key, stored?)));
             let written = Vec::from_iter(written);
             store.records.borrow_mut().extend(written);
         }
@@ -178,10 +184,10 @@ fn words(template: &str, numbers: impl IntoIterator<Item = usize>) -> Vec<Bytes>
         "%" => format!("{:0100}", number % 3).into(),
         _ => Bytes::from(word.replace('#', &number.to_string())),
     };
-    let mut words = Vec::from_iter(head.split_whitespace().map(|it| word(it, 1)));
+    let mut words = Vec::from_iter(head.split_whitespace().map(|text| word(text, 1)));
     for number in numbers {
         let repeated = repeated.trim_end_matches('}').split_whitespace();
-        words.extend(repeated.map(|it| word(it, number)));
+        words.extend(repeated.map(|text| word(text, number)));
     }
     words
 }
@@ -208,8 +214,8 @@ fn a_command_needs_memory_for_its_reply_and_its_writes_and_is_refused_in_time() 
             assert!(db.missing().is_empty() && !db.is_torn(), "{case}");
             written = db
                 .into_results()
-                .filter_map(|it| it.1)
-                .map(|it| bytes_of(&it))
+                .filter_map(|result| result.1)
+                .map(|stored| bytes_of(&stored))
                 .sum();
         });
         let replied = reply.approximate_bytes(size_of::<Reply>());
@@ -234,7 +240,7 @@ fn a_command_needs_memory_for_its_reply_and_its_writes_and_is_refused_in_time() 
             drop(db.run(&command));
             db.settle();
             assert!(db.is_out_of_memory(), "{case}");
-            assert!(db.into_results().all(|it| it.1.is_none()), "{case}");
+            assert!(db.into_results().all(|result| result.1.is_none()), "{case}");
         });
         println!("{case}: refused at {}", usage.peak);
         if usage.peak > 16 * MIB {

@@ -160,7 +160,7 @@ impl DataLoop {
             self.spawn(errand_task(self.clone(), number, errand, input_end));
         }
         for task in front.take_tasks() {
-            let store = self.store.borrow().as_ref().map(|it| it.local.clone());
+            let store = self.store.borrow().as_ref().map(|open| open.local.clone());
             self.scripts.borrow_mut().run(Work::Front(task, store));
         }
         for (conn, request) in front.take_rdb_requests() {

@@ -309,7 +309,8 @@ impl Runtime {
             store: reader.clone(),
             record_base_bytes,
         };
-        let caches = (caches.spawn()).map_err(|it| NodeError::new("cannot start a thread", it))?;
+        let caches =
+            (caches.spawn()).map_err(|error| NodeError::new("cannot start a thread", error))?;
         let data_parts = DataLoopParts {
             core,
             memory: memory.clone(),

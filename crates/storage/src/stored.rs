@@ -163,7 +163,10 @@ pub(crate) fn decode_header(stored: Bytes) -> Result<Record, DecodeError> {
 pub(crate) fn header_in(key: &[u8], head: Head<'_>) -> Result<Record, DecodeError> {
     let mut plain = head.bytes;
     if is_compressed(plain) {
-        let is_plain = |rest: &&[u8]| rest.first().is_some_and(|it| PLAIN_FORMATS.contains(it));
+        let is_plain = |rest: &&[u8]| {
+            rest.first()
+                .is_some_and(|format| PLAIN_FORMATS.contains(format))
+        };
         let rest = plain.get(PREFIX_BYTES..).filter(is_plain);
         plain = rest.ok_or(DecodeError::Malformed("compressed record"))?;
     }

@@ -178,10 +178,14 @@ impl<'a> KeyLoad<'a> {
     }
 
     fn add(&mut self, piece: Piece, push: Push<'_>) -> Result<()> {
-        let is_due = self.order.as_mut().map_or(Ok(true), |it| it.take(&piece))?;
-        match is_due {
-            true => self.commands.add(piece, push),
-            false => Ok(()),
+        let is_due = self
+            .order
+            .as_mut()
+            .map_or(Ok(true), |order| order.take(&piece))?;
+        if is_due {
+            self.commands.add(piece, push)
+        } else {
+            Ok(())
         }
     }
 

@@ -77,9 +77,10 @@ impl<'a> Encoded<'a> {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u64(self.number);
         out.put_u32(self.name.len() as u32);
-        out.put_u32(match self.is_stub {
-            true => STUB,
-            false => self.value.len() as u32,
+        out.put_u32(if self.is_stub {
+            STUB
+        } else {
+            self.value.len() as u32
         });
         out.put_slice(self.name);
         out.put_slice(self.value);
@@ -209,9 +210,12 @@ fn item_at(bytes: Bytes, spill: &mut Spill<'_>) -> Result<Item> {
     };
     let item = Encoded::first_in(&bytes).ok_or_else(|| spill.damage())?;
     // A slice would keep its whole block in memory while a command waits in the loader.
-    let own = |part| match bytes.len() == item.bytes() {
-        true => bytes.slice_ref(part),
-        false => Bytes::copy_from_slice(part),
+    let own = |part| {
+        if bytes.len() == item.bytes() {
+            bytes.slice_ref(part)
+        } else {
+            Bytes::copy_from_slice(part)
+        }
     };
     Ok(Item {
         number: item.number,

@@ -68,7 +68,7 @@ impl Blocks<'_> {
         while self.recent_bytes > self.recent_bytes_max
             && let Some(oldest) = self.offsets.pop_front()
         {
-            self.recent_bytes -= self.recent.remove(&oldest).map_or(0, |it| it.len());
+            self.recent_bytes -= self.recent.remove(&oldest).map_or(0, |block| block.len());
         }
         Ok(block)
     }
@@ -134,7 +134,9 @@ impl Tree {
         let mut last = 0;
         layers.seek(&self.prefix)?;
         while self.groups.len() < GROUPS_MAX
-            && let Some((key, summary)) = layers.peek().filter(|it| it.0.starts_with(&self.prefix))
+            && let Some((key, summary)) = layers
+                .peek()
+                .filter(|entry| entry.0.starts_with(&self.prefix))
         {
             if let Some((_, number)) = page_of(key)
                 && summary.collection == Some(Collection::Page)

@@ -144,8 +144,10 @@ impl LocalPages {
         has: impl Fn(&(PageName, u64)) -> bool,
     ) -> Vec<PageName> {
         let mut families = self.parents.iter().map(|page| children(page, link.0));
-        let siblings = families.find(|it| it.contains(&link)).unwrap_or_default();
-        let mut sides = siblings.split(|it| *it == link);
+        let siblings = families
+            .find(|family| family.contains(&link))
+            .unwrap_or_default();
+        let mut sides = siblings.split(|sibling| *sibling == link);
         let before = sides.next().unwrap_or(&[]);
         let after = sides.next().unwrap_or(&[]);
         let count = AHEAD_MAX.min(FIRST_AHEAD + self.used);
@@ -172,7 +174,11 @@ impl LocalPages {
         let others = following.iter().map(|name| self.stored_key(name));
         let others = others.filter(|key| !self.unused.contains_key(key));
         let records = (self.store).get_together([key.clone()].into_iter().chain(others).collect());
-        (self.unused).extend(records.into_iter().map(|it| (it.key.clone(), it)));
+        (self.unused).extend(
+            records
+                .into_iter()
+                .map(|record| (record.key.clone(), record)),
+        );
         self.unused.remove(&key)
     }
 }

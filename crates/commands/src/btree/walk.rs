@@ -38,7 +38,11 @@ impl<E: Entry> Cursor<'_, E> {
             let Some(index) = way(links, start) else {
                 return self.path.truncate(depth);
             };
-            if self.path.get(depth).is_some_and(|it| it.index == index) {
+            if self
+                .path
+                .get(depth)
+                .is_some_and(|level| level.index == index)
+            {
                 continue;
             }
             let before = links[..index].iter().map(|link| link.entries);
@@ -78,7 +82,13 @@ impl<E: Entry> Cursor<'_, E> {
             let spot = self.tree.seek(sort_key);
             return (spot.place, spot.entry);
         }
-        self.descend(|links, _| Some(links.get(1..)?.partition_point(|it| it.from <= *sort_key)));
+        self.descend(|links, _| {
+            Some(
+                links
+                    .get(1..)?
+                    .partition_point(|link| link.from <= *sort_key),
+            )
+        });
         match self.last() {
             (leaf @ Node::Leaf(_), covered) => {
                 let spot = leaf.seek(&self.tree.pages, sort_key).behind(covered.start);
@@ -100,9 +110,10 @@ pub(crate) struct Walk<'a, E: Entry> {
 impl<E: Entry> Walk<'_, E> {
     fn step(&mut self, is_forward: bool) -> Option<(usize, E)> {
         while !self.cursor.feed.is_out_of_memory() {
-            let place = match is_forward {
-                true => self.places.next()?,
-                false => self.places.next_back()?,
+            let place = if is_forward {
+                self.places.next()?
+            } else {
+                self.places.next_back()?
             };
             if let Some(entry) = self.cursor.get(place) {
                 self.gaps_left = usize::MAX;
@@ -113,9 +124,10 @@ impl<E: Entry> Walk<'_, E> {
             }
             self.gaps_left -= 1;
             let (_, missing) = self.cursor.last();
-            match is_forward {
-                true => self.places.start = self.places.start.max(missing.end),
-                false => self.places.end = self.places.end.min(missing.start),
+            if is_forward {
+                self.places.start = self.places.start.max(missing.end);
+            } else {
+                self.places.end = self.places.end.min(missing.start);
             }
         }
         self.places = 0..0;
@@ -169,7 +181,8 @@ impl<E: Entry> Tree<E> {
     ) -> std::iter::Flatten<std::vec::IntoIter<Option<T>>> {
         let mut order = Vec::from_iter(0..places.len());
         order.sort_unstable_by_key(|at| places[*at]);
-        let (mut cursor, mut picked) = (self.cursor(feed), vec![None; places.len()]);
+        let mut cursor = self.cursor(feed);
+        let mut picked = vec![None; places.len()];
         for same in order.chunk_by(|one, next| places[*one] == places[*next]) {
             let place = places[same[0]];
             let found = cursor.get(place).map(|entry| copy(place, entry));

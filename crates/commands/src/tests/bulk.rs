@@ -19,7 +19,7 @@ fn commands(template: &str, each: usize, is_taken: fn(usize) -> bool) -> Vec<Vec
         let text = text.replace('%', &(number / 3).to_string());
         text.replace('@', &format!("item:{number:020}"))
     };
-    let items = Vec::from_iter((1..=ITEMS).filter(|it| is_taken(*it)).map(item));
+    let items = Vec::from_iter((1..=ITEMS).filter(|number| is_taken(*number)).map(item));
     let command = |some: &[String]| split(&format!("{head}{}", some.join(" ")));
     items.chunks(each).map(command).collect()
 }
@@ -36,7 +36,7 @@ fn run_all(bench: &mut Bench, commands: &[Vec<Bytes>]) -> Vec<Reply> {
                 _ => None,
             }
         });
-        commands.iter().map(|it| db.run(it)).collect()
+        commands.iter().map(|command| db.run(command)).collect()
     };
     let replies: Result<Vec<Reply>, Refusal> = bench.vote(run).0;
     replies.unwrap()
@@ -82,7 +82,11 @@ fn content(bench: &mut Bench, commands: &[Vec<Bytes>]) -> Vec<String> {
             ],
         ),
     };
-    let all = Vec::from_iter(std::iter::once(&change).chain(reads).map(|it| split(it)));
+    let all = Vec::from_iter(
+        std::iter::once(&change)
+            .chain(reads)
+            .map(|text| split(text)),
+    );
     run_all(bench, &all).iter().map(show).collect()
 }
 
@@ -103,7 +107,9 @@ fn compare(filled: &Bench, bulk: &str, single: &str, is_taken: fn(usize) -> bool
             keys: filled.keys.clone(),
             ..*filled
         };
-        let all = templates.split("; ").map(|it| commands(it, each, is_taken));
+        let all = templates
+            .split("; ")
+            .map(|template| commands(template, each, is_taken));
         content(&mut bench, &Vec::from_iter(all.flatten()))
     });
     assert!(bulk_content == single_content, "{bulk}");
@@ -113,16 +119,18 @@ fn compare(filled: &Bench, bulk: &str, single: &str, is_taken: fn(usize) -> bool
 fn many_members_leave_both_trees_of_a_sorted_set() {
     let bench = filled(&[ZSET]);
     let zrem = "ZREM k {@}";
-    compare(&bench, "ZREMRANGEBYSCORE k -inf (400", zrem, |it| {
-        it < 1_200
+    compare(&bench, "ZREMRANGEBYSCORE k -inf (400", zrem, |number| {
+        number < 1_200
     });
-    compare(&bench, "ZREMRANGEBYRANK k 100 2100", zrem, |it| {
-        (101..=2_101).contains(&it)
+    compare(&bench, "ZREMRANGEBYRANK k 100 2100", zrem, |number| {
+        (101..=2_101).contains(&number)
     });
-    compare(&bench, "ZREMRANGEBYRANK k 0 3299", zrem, |it| it <= 3_300);
-    compare(&bench, "ZPOPMAX k 1501", zrem, |it| it >= 4_500);
-    compare(&bench, zrem, zrem, |it| it % 3 == 0);
-    compare(&bench, "ZREM k {@ @}", zrem, |it| it % 40 > 0);
+    compare(&bench, "ZREMRANGEBYRANK k 0 3299", zrem, |number| {
+        number <= 3_300
+    });
+    compare(&bench, "ZPOPMAX k 1501", zrem, |number| number >= 4_500);
+    compare(&bench, zrem, zrem, |number| number % 3 == 0);
+    compare(&bench, "ZREM k {@ @}", zrem, |number| number % 40 > 0);
 }
 
 #[test]
@@ -131,12 +139,14 @@ fn many_fields_leave_a_set_or_a_hash() {
         &filled(&["SADD k {@}"]),
         "SREM k {@ @ #}",
         "SREM k {@}",
-        |it| it % 4 == 0,
+        |number| number % 4 == 0,
     );
     let mut bench = filled(&["HSET k {@ #}"]);
-    let expire = commands("HEXPIRE k 99 FIELDS 1 {@}", 1, |it| it % 2 == 0);
+    let expire = commands("HEXPIRE k 99 FIELDS 1 {@}", 1, |number| number % 2 == 0);
     run_all(&mut bench, &expire);
-    compare(&bench, "HDEL k {@ @}", "HDEL k {@}", |it| it % 5 < 2);
+    compare(&bench, "HDEL k {@ @}", "HDEL k {@}", |number| {
+        number % 5 < 2
+    });
     compare(&bench, "COPY k c; RENAME c k", "EXISTS k", |_| true);
 }
 
@@ -157,7 +167,7 @@ fn lrem_removes_scattered_elements_and_long_runs() {
             places.truncate(count.unsigned_abs() as usize);
         }
         places.iter().for_each(|at| model[*at].clear());
-        model.retain(|it| !it.is_empty());
+        model.retain(|element| !element.is_empty());
         let replies = run_all(&mut bench, &[split(&format!("LREM k {count} x"))]);
         assert_eq!(replies, [Reply::length(places.len())]);
         let expected = model.iter().cloned().map(Reply::string).collect();
@@ -171,14 +181,18 @@ fn many_entries_leave_a_stream_and_its_pending_lists() {
     let xack = "XACK k g {#}";
     let delete = "XDELEX k DELREF IDS 1 {#}";
     let acknowledged = format!("{xack}; XTRIM k MAXLEN 0 ACKED");
-    compare(&bench, &acknowledged, delete, |it| {
-        it % 2 == 0 || it < 2_500
+    compare(&bench, &acknowledged, delete, |number| {
+        number % 2 == 0 || number < 2_500
     });
-    compare(&bench, "XTRIM k MINID 4000 DELREF", delete, |it| it < 4_000);
-    compare(&bench, "XDEL k {#}", "XDEL k {#}", |it| it % 3 > 0);
-    compare(&bench, "XGROUP DELCONSUMER k g c", xack, |it| it <= 2_000);
-    compare(&bench, "XGROUP DELCONSUMER k g d", xack, |it| {
-        it > 2_000 && it != 5_999
+    compare(&bench, "XTRIM k MINID 4000 DELREF", delete, |number| {
+        number < 4_000
+    });
+    compare(&bench, "XDEL k {#}", "XDEL k {#}", |number| number % 3 > 0);
+    compare(&bench, "XGROUP DELCONSUMER k g c", xack, |number| {
+        number <= 2_000
+    });
+    compare(&bench, "XGROUP DELCONSUMER k g d", xack, |number| {
+        number > 2_000 && number != 5_999
     });
     compare(&bench, "COPY k c; RENAME c k", "EXISTS k", |_| true);
 }
@@ -187,32 +201,40 @@ fn many_entries_leave_a_stream_and_its_pending_lists() {
 fn a_stored_result_is_like_one_that_was_added_element_by_element() {
     let mut bench = filled(&["ZADD z {% @}", "SADD s {@}", "RPUSH l {@}"]);
     for template in ["SADD t {@}", "ZADD y {0 @}"] {
-        run_all(&mut bench, &commands(template, 50, |it| it % 4 == 0));
+        run_all(
+            &mut bench,
+            &commands(template, 50, |number| number % 4 == 0),
+        );
     }
-    let (sadd, is_other): (_, fn(usize) -> bool) = ("SADD k {@}", |it| it % 4 > 0);
+    let sadd = "SADD k {@}";
+    let is_other: fn(usize) -> bool = |number| number % 4 > 0;
     compare(&bench, "SUNIONSTORE k t s", sadd, |_| true);
-    compare(&bench, "SINTERSTORE k s t", sadd, |it| it % 4 == 0);
+    compare(&bench, "SINTERSTORE k s t", sadd, |number| number % 4 == 0);
     compare(&bench, "SDIFFSTORE k s t", sadd, is_other);
     compare(&bench, "ZUNIONSTORE k 3 y z s WEIGHTS 1 1 0", ZSET, |_| {
         true
     });
     compare(&bench, "ZINTERSTORE k 2 z s WEIGHTS 1 0", ZSET, |_| true);
     compare(&bench, "ZDIFFSTORE k 2 z y", ZSET, is_other);
-    compare(&bench, "ZRANGESTORE k z 0 4999 REV", ZSET, |it| it > 1_000);
+    compare(&bench, "ZRANGESTORE k z 0 4999 REV", ZSET, |number| {
+        number > 1_000
+    });
     compare(&bench, "SORT s ALPHA STORE k", "RPUSH k {@}", |_| true);
     let limited = "SORT s ALPHA LIMIT 10 50 STORE k";
-    compare(&bench, limited, "RPUSH k {@}", |it| (11..=60).contains(&it));
+    compare(&bench, limited, "RPUSH k {@}", |number| {
+        (11..=60).contains(&number)
+    });
     // The result changes before it has pages.
     let changed = "COPY z k; ZREM k {@}; ZREMRANGEBYRANK k 0 99; ZADD k 900 a";
     let single = format!("ZUNIONSTORE k 1 z; {}", &changed[10..]);
-    compare(&bench, changed, &single, |it| {
-        it % 700 == 0 || it % 2 == 1 && it < 300
+    compare(&bench, changed, &single, |number| {
+        number % 700 == 0 || number % 2 == 1 && number < 300
     });
     compare(
         &bench,
         "COPY l k; LPOP k 2500; RPOP k 100",
         "RPUSH k {@}",
-        |it| (2_501..=5_900).contains(&it),
+        |number| (2_501..=5_900).contains(&number),
     );
     check_on(
         &mut bench,

@@ -68,11 +68,14 @@ pub(super) struct Slices<'a> {
 impl<'a> Slices<'a> {
     /// The slices in which the members of the first `collected` operands fit into memory.
     pub(super) fn new(operands: &[Operand<'_>], collected: usize, feed: &'a PageFeed) -> Self {
-        let bytes = operands.iter().take(collected).map(|it| it.memory_bytes);
+        let bytes = operands
+            .iter()
+            .take(collected)
+            .map(|operand| operand.memory_bytes);
         let bytes = bytes.fold(1, usize::saturating_add);
         // These are in memory already, and each slice has to go through all of their members.
-        let unsorted = operands.iter().filter(|it| !it.is_sorted);
-        let unsorted: usize = unsorted.map(|it| it.memory_bytes).sum();
+        let unsorted = operands.iter().filter(|operand| !operand.is_sorted);
+        let unsorted: usize = unsorted.map(|operand| operand.memory_bytes).sum();
         let width = HASHES.div_ceil(bytes.div_ceil(SLICE_BYTES.max(unsorted)) as u128);
         feed.reserve(bytes.min(unsorted));
         Slices {
@@ -98,7 +101,7 @@ impl<'a> Slices<'a> {
         let slices = std::iter::from_fn(move || {
             let slice = self
                 .next()
-                .filter(|it| it.is_all() || !db.waits_for_pages())?;
+                .filter(|slice| slice.is_all() || !db.waits_for_pages())?;
             let mut members = combine(db, &slice);
             // The command runs again then, so it should not build pages for a wrong result.
             if self.feed.is_in_vain() {
@@ -110,12 +113,13 @@ impl<'a> Slices<'a> {
             Some(members)
         });
         // A member would keep its page in memory.
-        slices
-            .flatten()
-            .map(move |(member, score)| match is_single {
-                true => (member, score),
-                false => (Bytes::copy_from_slice(&member), score),
-            })
+        slices.flatten().map(move |(member, score)| {
+            if is_single {
+                (member, score)
+            } else {
+                (Bytes::copy_from_slice(&member), score)
+            }
+        })
     }
 }
 
@@ -208,7 +212,9 @@ impl<'a> Operand<'a> {
         };
         match data {
             Data::Set(set) => set.members().for_each(|member| visit(member, 1.0)),
-            Data::SortedSet(set) => (set.entries()).for_each(|(score, it)| visit(it, *score)),
+            Data::SortedSet(set) => {
+                (set.entries()).for_each(|(score, member)| visit(member, *score))
+            }
             _ => {}
         }
     }
@@ -229,9 +235,10 @@ impl<'a> Operand<'a> {
         (candidates, slice): (&Members, &Slice<'_>),
         mut visit: impl FnMut(usize, f64),
     ) {
-        let scanned = match self.is_sorted {
-            true => slice.share_of(self.len),
-            false => self.len,
+        let scanned = if self.is_sorted {
+            slice.share_of(self.len)
+        } else {
+            self.len
         };
         let is_long = scanned > LOOKUP_COST * candidates.len();
         let members = candidates.keys().enumerate();

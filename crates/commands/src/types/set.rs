@@ -59,11 +59,12 @@ impl Set {
             }),
             feed,
         );
-        match tree.is_long() {
-            true => Set {
+        if tree.is_long() {
+            Set {
                 members: Fields::Many(tree),
-            },
-            false => Set::of(tree.iter().map(|field| field.name.clone())),
+            }
+        } else {
+            Set::of(tree.iter().map(|field| field.name.clone()))
         }
     }
 

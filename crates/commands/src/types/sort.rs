@@ -230,14 +230,18 @@ fn elements_at(
     else {
         return Err(WRONG_TYPE.into());
     };
-    let places = |length| match keeps_order {
-        true => options.places(length, options.is_descending),
-        false => 0..length,
+    let places = |length| {
+        if keeps_order {
+            options.places(length, options.is_descending)
+        } else {
+            0..length
+        }
     };
     // An order by other keys is not known yet.
-    let wanted = match keeps_order || options.by.is_some_and(|by| Pattern::parse(by).is_some()) {
-        true => usize::MAX,
-        false => options.places(usize::MAX, false).end,
+    let wanted = if keeps_order || options.by.is_some_and(|by| Pattern::parse(by).is_some()) {
+        usize::MAX
+    } else {
+        options.places(usize::MAX, false).end
     };
     let data = call.db.open(call.word(1), kind)?.into_iter();
     let mut elements = Vec::new();
@@ -248,7 +252,7 @@ fn elements_at(
             options.sort(no_keys.get_or_insert_default(), &mut elements, collection)?;
             elements.truncate(wanted);
             // Each would keep its page in memory.
-            (elements.iter_mut()).for_each(|it| *it = Bytes::copy_from_slice(it));
+            (elements.iter_mut()).for_each(|kept| *kept = Bytes::copy_from_slice(kept));
         }
         elements.push(element);
     }

@@ -118,9 +118,10 @@ impl CacheShares {
             share.usage = *usage;
             share.capacity = share.base_bytes;
         }
-        self.steps_at_base = match std::mem::replace(&mut self.refusals, refusals) < refusals {
-            true => STEPS_AFTER_REFUSAL,
-            false => self.steps_at_base.saturating_sub(1),
+        self.steps_at_base = if std::mem::replace(&mut self.refusals, refusals) < refusals {
+            STEPS_AFTER_REFUSAL
+        } else {
+            self.steps_at_base.saturating_sub(1)
         };
         if self.steps_at_base == 0 && self.shares.iter().any(|share| share.wanted_bytes() > 0) {
             // A cache may fill its base at any time.

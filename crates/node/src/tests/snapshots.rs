@@ -596,7 +596,7 @@ fn only_the_changes_are_read_if_a_returned_replica_is_the_first_to_settle_an_epo
         let changed = page
             .changes
             .iter()
-            .map(|it| (&it.record.key[..], it.copies));
+            .map(|change| (&change.record.key[..], change.copies));
         assert!(changed.eq([(&b"{t}settled"[..], 3)]), "{page:?}");
         assert_eq!(page.frontier.settled, Epoch(1));
         let (_, page) = changes(&mut trio, 1, b"{t}", Some(page.frontier));

@@ -104,10 +104,11 @@ impl LongReads {
             if self.remembered.len() >= REMEMBERED_MAX {
                 self.remembered.clear();
             }
-            match was_long {
-                true => self.remembered.insert(snapshot.fingerprint()),
-                false => self.remembered.remove(&snapshot.fingerprint()),
-            };
+            if was_long {
+                self.remembered.insert(snapshot.fingerprint());
+            } else {
+                self.remembered.remove(&snapshot.fingerprint());
+            }
         }
         snapshot.on_evaluated(evaluated, wanted);
     }
@@ -127,9 +128,10 @@ impl LongReads {
             return true;
         }
         let has_room = self.admitted.len() < LONG_READS_MAX && self.waiting.is_empty();
-        match has_room {
-            true => self.admitted.push(job),
-            false => self.waiting.push_back(job),
+        if has_room {
+            self.admitted.push(job);
+        } else {
+            self.waiting.push_back(job);
         }
         has_room
     }

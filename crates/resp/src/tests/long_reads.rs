@@ -60,8 +60,11 @@ impl Node {
     /// Has a collection at the key `k`, with this many words in each element.
     fn with(is_single: bool, command: &'static str, element_words: usize) -> Node {
         let mut words = vec![Bytes::from(command), "k".into()];
-        let element = |it: usize| [it.to_string(), format!("{it:0100}")].map(Bytes::from);
-        words.extend((0..ELEMENTS).flat_map(|it| element(it).into_iter().skip(2 - element_words)));
+        let element =
+            |number: usize| [number.to_string(), format!("{number:0100}")].map(Bytes::from);
+        words.extend(
+            (0..ELEMENTS).flat_map(|number| element(number).into_iter().skip(2 - element_words)),
+        );
         let mut db = WorkingSet::new(0, 1 << 24, 1);
         db.run(&words).unwrap();
         let mut replica = Replica::default();
@@ -111,7 +114,7 @@ impl Node {
         let is_of_page = |op: &Op| matches!(op, Op::Get { key } if is_page(client_name(key)));
         Cost {
             asked: (client.core.log.iter())
-                .filter(|it| is_of_page(&it.op))
+                .filter(|request| is_of_page(&request.op))
                 .count(),
             reads: self.replica.reads.swap(0, Relaxed),
             waits: self.replica.waits.swap(0, Relaxed),
@@ -160,7 +163,7 @@ fn a_long_read_runs_once_and_the_next_one_uses_the_cache() {
 fn scattered_lookups_do_not_wait_for_each_cold_page_and_stay_on_the_data_thread_when_cached() {
     let mut node = Node::with(true, "HSET", 2);
     node.replica().is_cold = true;
-    let fields: String = (0..200).map(|it| format!(" {it}")).collect();
+    let fields: String = (0..200).map(|number| format!(" {number}")).collect();
     let first = node.cost_of(&format!("HMGET k{fields}"));
     assert!(first.waits <= (first.reads + first.asked) / 4, "{first:?}");
     node.cost_of("HGETALL k");
@@ -190,6 +193,6 @@ fn a_read_that_a_write_has_overtaken_stops_at_that_page_and_reads_the_root_again
     let result = client.front.take_tasks().pop().unwrap()(Some(node.replica.clone()));
     (client.front).on_task_done(client.now, result, &mut client.core);
     assert!(node.replica.reads.load(Relaxed) < node.pages * 2 / 3);
-    let asked = Vec::from_iter(client.core.waiting.iter().map(|(_, it)| &it.op));
+    let asked = Vec::from_iter(client.core.waiting.iter().map(|(_, request)| &request.op));
     assert!(matches!(asked[..], [Op::Get { key }] if *key == key_in(0, b"k")));
 }

@@ -66,7 +66,7 @@ impl StoreReader {
                 };
                 let tree_end = tree_end(&header);
                 let seek =
-                    (tree_end.as_ref()).map(|it| engine_key(partition, Keyspace::Eventual, it));
+                    (tree_end.as_ref()).map(|end| engine_key(partition, Keyspace::Eventual, end));
                 let cost = RECORD_COST + head.bytes.len() + seek.as_ref().map_or(0, |_| SEEK_COST);
                 let goes_on = visitor(Visited {
                     header,

@@ -101,7 +101,7 @@ fn merged(of_tables: Vec<Bytes>, of_engine: Vec<Record>, end: Option<&Bytes>) ->
     // The sort is stable, and merges the sorted runs that it finds.
     found.sort_by(|one, other| one.key().cmp(other.key()));
     found.dedup_by(|later, first| later.key() == first.key());
-    found.truncate(found.partition_point(|it| end.is_none_or(|end| it.key() <= end)));
+    found.truncate(found.partition_point(|one| end.is_none_or(|end| one.key() <= end)));
     found
 }
 
@@ -279,7 +279,7 @@ impl StoreReader {
         let found = merged(of_tables, of_engine.headers, end.as_ref());
         let (entries, has_flushed) = {
             let tables = self.shared.tables.read();
-            let entries = Vec::from_iter(found.iter().map(|it| tables.get(it.key()).cloned()));
+            let entries = Vec::from_iter(found.iter().map(|one| tables.get(one.key()).cloned()));
             (entries, oldest_segment(&tables) != oldest)
         };
         let mut headers = Vec::with_capacity(found.len());

@@ -256,7 +256,7 @@ impl Sink for Importer<'_> {
             let loader = &mut self.loader;
             return open
                 .load
-                .piece(piece, &mut |it| push_on_key(loader, keyspace, it));
+                .piece(piece, &mut |command| push_on_key(loader, keyspace, command));
         };
         let key = open.load.key();
         let obstacle = Obstacle {
@@ -282,7 +282,8 @@ impl Sink for Importer<'_> {
         self.survey.keyspaces.insert(open.keyspace);
         let keyspace = open.keyspace;
         let loader = &mut self.loader;
-        open.load.end(&mut |it| push_on_key(loader, keyspace, it))
+        open.load
+            .end(&mut |command| push_on_key(loader, keyspace, command))
     }
 
     fn discard(&mut self) -> Result<()> {

@@ -58,7 +58,9 @@ fn load(cluster: &Fake, mapping: Mapping, kind: Kind, pieces: &[Piece]) -> Resul
 
 fn hand_over(kind: Kind, pieces: &[Piece], sink: &mut dyn Sink) -> Result<()> {
     sink.begin(&key(kind))?;
-    pieces.iter().try_for_each(|it| sink.piece(it.clone()))?;
+    pieces
+        .iter()
+        .try_for_each(|piece| sink.piece(piece.clone()))?;
     sink.end()
 }
 

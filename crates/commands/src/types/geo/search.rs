@@ -288,7 +288,9 @@ impl Search {
             Some(polygon) => polygon.contains(place).then(|| center.distance(place)),
             None => self.shape?.distance(center, place),
         };
-        let near = cells.into_iter().flat_map(|it| set.within(it, feed));
+        let near = cells
+            .into_iter()
+            .flat_map(|scores| set.within(scores, feed));
         near.filter_map(move |(score, member)| {
             let place = Place::of_score(score);
             Some(Hit {
@@ -357,7 +359,7 @@ fn search(call: &mut Call<'_>, kind: Kind) -> Outcome {
     let Some(target) = &search.target else {
         let hits = search.hits(set, &feed);
         let options = [search.with_distance, search.with_score, search.with_place];
-        let strings = 1 + 2 * options.into_iter().filter(|it| *it).count();
+        let strings = 1 + 2 * options.into_iter().filter(|is_set| *is_set).count();
         feed.reserve_reply(strings * hits.len(), 0)?;
         let replies = hits.into_iter().map(|hit| search.reply(hit, unit_m));
         return Ok(Reply::Array(replies.collect()));

@@ -275,14 +275,17 @@ impl Expiring {
         match &mut self.index {
             Index::Map(index) => {
                 for name in names {
-                    if index.get(name).is_some_and(|it| is_removed(name, *it)) {
+                    if index
+                        .get(name)
+                        .is_some_and(|at_ms| is_removed(name, *at_ms))
+                    {
                         index.remove(name);
                     }
                 }
             }
             Index::Tree(index) => {
                 let names = fields::sort_keys_of(names);
-                index.take_out_all(names, feed, |it| is_removed(&it.name, time_in(it)));
+                index.take_out_all(names, feed, |field| is_removed(&field.name, time_in(field)));
             }
         }
         sort_keys.sort_unstable();
@@ -366,7 +369,7 @@ impl Expiring {
         let (Index::Tree(index), true) = (&self.index, entries.is_long()) else {
             return Expiring::of(entries);
         };
-        let live = index.walk_all(feed).filter(|it| time_in(it) > now_ms);
+        let live = index.walk_all(feed).filter(|field| time_in(field) > now_ms);
         Expiring {
             entries,
             index: Index::Tree(Tree::built(live, feed)),

@@ -212,7 +212,7 @@ impl Hash {
             return names.iter().filter(|name| self.remove(name)).count();
         }
         let expiring = self.expiring.as_mut();
-        let expiring = expiring.map_or(0, |it| it.remove_all(names, self.now_ms, feed));
+        let expiring = expiring.map_or(0, |fields| fields.remove_all(names, self.now_ms, feed));
         expiring + self.persistent.remove_all(names, feed)
     }
 
@@ -259,33 +259,45 @@ impl Hash {
             (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value))
         };
         let tree = self.persistent.tree_for(places.len());
-        let expiring = self.expiring.as_ref().map(|it| it.entries());
+        let expiring = self.expiring.as_ref().map(|fields| fields.entries());
         if let (Fields::Many(all), None, None) = (&self.persistent, tree, expiring) {
             let fields = places.into_iter().filter_map(|place| all.read_one(place));
             return fields.map(|field| (field.name, field.value)).collect();
         }
         if places.len() < MANY_ENTRIES_MIN || tree.is_none() && expiring.is_none() {
             let fields = self.at(places);
-            return fields.map(|it| (it.0.clone(), it.1.clone())).collect();
+            return fields
+                .map(|field| (field.0.clone(), field.1.clone()))
+                .collect();
         }
-        let live = self.expiring.as_ref().map(|it| it.live_places(self.now_ms));
+        let live = self
+            .expiring
+            .as_ref()
+            .map(|fields| fields.live_places(self.now_ms));
         let live = live.unwrap_or_default();
         let (mut timed, mut others): (Vec<_>, Vec<_>) =
             places.iter().partition(|place| **place < live.len());
         timed.iter_mut().for_each(|place| *place += live.start);
-        let timed = expiring.map(|it| it.pick(&timed, feed, |_, it| copy(&it.name, &it.value)));
+        let timed = expiring
+            .map(|tree| tree.pick(&timed, feed, |_, field| copy(&field.name, &field.value)));
         let others: Box<dyn Iterator<Item = _>> = match tree {
             Some(tree) => {
                 others.iter_mut().for_each(|place| *place -= live.len());
-                Box::new(tree.pick(&others, feed, |_, it| copy(&it.name, &it.value)))
+                Box::new(tree.pick(&others, feed, |_, field| copy(&field.name, &field.value)))
             }
-            None => Box::new(self.at(others).map(|it| (it.0.clone(), it.1.clone()))),
+            None => Box::new(
+                self.at(others)
+                    .map(|field| (field.0.clone(), field.1.clone())),
+            ),
         };
         let mut timed = timed.into_iter().flatten();
         let mut others = others;
-        let next = |place| match place < live.len() {
-            true => timed.next(),
-            false => others.next(),
+        let next = |place| {
+            if place < live.len() {
+                timed.next()
+            } else {
+                others.next()
+            }
         };
         places.into_iter().filter_map(next).collect()
     }

@@ -47,9 +47,17 @@ impl SortedSet {
     pub(super) fn take(&mut self, places: Range<usize>, feed: &PageFeed) -> Vec<Scored> {
         let mut taken = Vec::with_capacity(places.len());
         if places.len() < MANY_ENTRIES_MIN {
-            taken.extend(self.entries.range(places.clone()).map(|(_, it)| it.clone()));
+            taken.extend(
+                self.entries
+                    .range(places.clone())
+                    .map(|(_, entry)| entry.clone()),
+            );
         } else {
-            taken.extend(self.entries.walk(places.clone(), feed).map(|(_, it)| it));
+            taken.extend(
+                self.entries
+                    .walk(places.clone(), feed)
+                    .map(|(_, entry)| entry),
+            );
         }
         self.cut(places, feed);
         taken
@@ -101,7 +109,7 @@ impl SortedSet {
             while left > 0
                 && let Some(field) = cursor
                     .get(place)
-                    .filter(|it| sort_key_of_name(&it.name) == same[0])
+                    .filter(|candidate| sort_key_of_name(&candidate.name) == same[0])
             {
                 if removed.contains(&(sort_key_of_score(score_in(field)), &field.name)) {
                     removals.add(place, field);

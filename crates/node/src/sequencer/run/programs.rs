@@ -135,7 +135,7 @@ impl Run {
             }
             Err(error) => {
                 let explained = self.too_many_pages(&error, &effects);
-                self.answer(explained.map(|it| self.done(it)).ok_or(error), false);
+                self.answer(explained.map(|reply| self.done(reply)).ok_or(error), false);
                 Ok(())
             }
         }
@@ -145,7 +145,11 @@ impl Run {
     /// memory, this one is not worth a retry.
     fn too_many_pages(&self, error: &RequestError, effects: &Effects) -> Option<Reply> {
         let program = self.first_command()?.program()?;
-        let bytes: usize = effects.writes.iter().map(|(_, it)| bytes_of(it)).sum();
+        let bytes: usize = effects
+            .writes
+            .iter()
+            .map(|(_, stored)| bytes_of(stored))
+            .sum();
         let is_cause = *error == RequestError::OutOfMemory
             && program.spec().is_some()
             && bytes > RUN_BYTES.max(COPIES * program.bytes())

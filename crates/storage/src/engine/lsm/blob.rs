@@ -390,7 +390,8 @@ mod tests {
         };
         assert_eq!(BlobRef::decode(&encoded), Some(place));
         assert_eq!(BlobRef::head_in(&encoded), None);
-        let (head, with_head) = (&[7; HEAD_BYTES][..], place.encode(&[7; 100]));
+        let head = &[7; HEAD_BYTES][..];
+        let with_head = place.encode(&[7; 100]);
         assert_eq!(with_head, [&encoded, head].concat());
         assert_eq!(BlobRef::decode(&with_head), Some(place));
         assert_eq!(BlobRef::head_in(&with_head), Some(head));

@@ -182,7 +182,7 @@ fn a_listing_reads_one_page_of_each_tree_and_misses_no_key_among_them() {
         listed.write((1..=10).flat_map(|tree| pages(database, 2 * tree)), &page);
         // The marker of a load has the type of a page, and is in no tree.
         listed.write([format!("{database}\0load{{ab}}01")], &page);
-        let names = ["\0look", "\0p{ab}", "\0p{ab}1", "z"].map(|it| format!("{database}{it}"));
+        let names = ["\0look", "\0p{ab}", "\0p{ab}1", "z"].map(|name| format!("{database}{name}"));
         listed.write(names.into_iter().chain(pages(database, 5)), &value(1));
         listed.write(pages(database, 5).into_iter().take(50), &Body::Tombstone);
         listed.flush();
