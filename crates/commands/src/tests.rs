@@ -79,6 +79,7 @@ impl Bench {
                 whole_bytes_max: 120,
                 page_bytes_max: 100,
                 late_bytes_max: 80,
+                buffered_tree_bytes_max: 400,
             },
             ..Bench::default()
         }
@@ -475,6 +476,7 @@ fn long_collections_are_what_short_ones_are() {
         let command: Vec<Bytes> = template.split(' ').map(|one| word(one).into()).collect();
         // Some nodes may not know yet that changes can wait.
         cut.sizes.late_bytes_max = [0, 80, 80, 200][below(4)];
+        cut.sizes.buffered_tree_bytes_max = [0, 400, usize::MAX][below(3)];
         let (one, other) = (cut.run(&command), whole.run(&command));
         assert_eq!(show(&sorted(one)), show(&sorted(other)), "{command:?}");
         let is_page =

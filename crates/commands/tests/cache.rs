@@ -110,6 +110,7 @@ fn results_are_the_same_with_any_cache_and_after_discarded_executions() {
             whole_bytes_max: 120,
             page_bytes_max: 200,
             late_bytes_max: [80, 1_000][seed % 2],
+            buffered_tree_bytes_max: [usize::MAX, 1_000][seed / 2 % 2],
         };
         let store = Rc::new(Store {
             sizes,
@@ -153,6 +154,7 @@ fn a_long_zadd_equals_one_for_each_member_with_any_cache() {
             whole_bytes_max: 120,
             page_bytes_max: 200,
             late_bytes_max,
+            buffered_tree_bytes_max: usize::MAX,
         };
         let [store, model] = [(); 2].map(|()| {
             Rc::new(Store {
@@ -236,6 +238,7 @@ fn decoded_trees_change_no_reply_even_after_discarded_and_incomplete_executions(
             whole_bytes_max: 120,
             page_bytes_max: 200,
             late_bytes_max: [80, 1_000][seed % 2],
+            buffered_tree_bytes_max: [usize::MAX, 1_000][seed / 2 % 2],
         };
         let plain = Rc::new(Store {
             sizes,

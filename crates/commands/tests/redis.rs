@@ -158,6 +158,7 @@ impl Pair {
             whole_bytes_max: [40, 16 * 1024][self.votes as usize / 3 % 2],
             page_bytes_max: 60,
             late_bytes_max: 80,
+            buffered_tree_bytes_max: 400,
         };
         let mut keys: Vec<Bytes> = Vec::new();
         let (reply, db) = loop {

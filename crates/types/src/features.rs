@@ -28,6 +28,9 @@ impl FeatureLevel {
     /// A load fills each tree of a long sorted set with commands of its own.
     pub const SPLIT_SORTED_SETS: FeatureLevel = FeatureLevel(16);
 
+    /// A large tree writes its changes through to the leaves, and buffers link updates.
+    pub const WRITE_THROUGH: FeatureLevel = FeatureLevel(16);
+
     /// The highest level that this version supports.
     pub const KNOWN: FeatureLevel = FeatureLevel(16);
 }

@@ -212,6 +212,14 @@ mutations! {
     // Collections, transactions and scripts.
     /// A page is used whatever its hash is.
     PageBelieved,
+    /// A leaf is written through although a page above it buffers changes.
+    LinkUpdateOverChanges,
+    /// The update of a subtree's first leaf keeps the lower bound of that subtree.
+    LinkUpdateKeepsBound,
+    /// An update that replaces another forgets the old counts of that one.
+    LinkUpdateCountsTwice,
+    /// Two versions of a tree count as equal if they differ only in link updates.
+    LinkUpdatesNotCompared,
     /// Several keys are read once, each at a moment of its own, and taken for a snapshot.
     LooksOnce,
     /// What a script publishes goes out before its result is stored.
@@ -519,6 +527,11 @@ impl Mutation {
                 | Mutation::BackgroundIgnoresSilent
                 | Mutation::LocalWritesUnread
                 | Mutation::ResultSupersedesWeakWrite
+                // `crates/commands/src/btree/tests/write_through.rs` has these.
+                | Mutation::LinkUpdateOverChanges
+                | Mutation::LinkUpdateKeepsBound
+                | Mutation::LinkUpdateCountsTwice
+                | Mutation::LinkUpdatesNotCompared
                 // `crates/node/src/tests/planted.rs` has these.
                 | Mutation::PageBelieved
                 | Mutation::PagesLeftOut

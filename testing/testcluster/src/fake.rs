@@ -180,6 +180,7 @@ impl Inner {
                 whole_bytes_max: 1_000,
                 page_bytes_max: 500,
                 late_bytes_max: 0,
+                buffered_tree_bytes_max: usize::MAX,
             }),
             events: Events::default(),
             growth: Growth::Allowed,

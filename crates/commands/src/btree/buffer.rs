@@ -174,6 +174,11 @@ impl Buffer {
         self.stored == other.stored && self.added == other.added
     }
 
+    /// Whether it had changes when it was read.
+    pub(super) fn has_stored_changes(&self) -> bool {
+        !self.stored.is_empty()
+    }
+
     /// The number of changes that were pushed since it was read.
     pub(super) fn added_changes(&self) -> usize {
         self.added_changes

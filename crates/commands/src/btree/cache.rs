@@ -122,10 +122,6 @@ impl PageCache {
     pub(super) fn get(&self, name: &PageName) -> Option<Arc<Page>> {
         self.pages.lock().get(name).cloned()
     }
-
-    pub(super) fn lock(&self) -> Locked<'_> {
-        Locked(self.pages.lock())
-    }
 }
 
 impl Resizable for PageCache {
@@ -149,16 +145,6 @@ impl Resizable for PageCache {
                 return;
             }
         }
-    }
-}
-
-/// The cache, for several lookups without a lock and a reference count for each.
-pub(super) struct Locked<'a>(MutexGuard<'a, Cached>);
-
-impl Locked<'_> {
-    #[inline]
-    pub(super) fn get(&self, name: &PageName) -> Option<&Page> {
-        self.0.get(name).map(|page| &**page)
     }
 }
 

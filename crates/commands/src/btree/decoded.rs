@@ -163,7 +163,9 @@ impl<E: Entry> Tree<E> {
         self.pages.decoded_executions_left = kept.executions_left;
         for child in *children {
             let is_match = |link: &&mut Link<E>| {
-                link.hash == child.hash && link.buffer.has_bytes(&child.buffered)
+                link.hash == child.hash
+                    && link.updates.is_empty()
+                    && link.buffer.has_bytes(&child.buffered)
             };
             if let Some(link) = links.iter_mut().find(is_match) {
                 link.node = OnceCell::from(child.node);
@@ -237,10 +239,7 @@ impl Pages {
         if page.bytes.first() == Some(&LEAF) {
             return None;
         }
-        let mut node = Node::of_page(&page)?;
-        link.buffer
-            .replay(|place, change| node.change(place, change));
-        Some(node)
+        Some(link.child_of(Node::of_page(&page)?))
     }
 
     /// The levels of decoded inner nodes below these links, and one more if that level may be
@@ -297,6 +296,12 @@ impl<E: Entry> Link<E> {
         }
     }
 
+    /// A changed link has no buffer, so its node could not be dropped or decoded again. The nodes
+    /// below updates are decoded afresh by each write.
+    fn may_be_kept(&self) -> bool {
+        !self.is_changed && self.updates.is_empty()
+    }
+
     /// Leaves the link with those nodes of the next `levels` levels that can be kept.
     fn prepare_to_keep(&mut self, pages: &Pages, levels: usize, allowance: &mut Allowance) {
         if !self.owns_bytes {
@@ -307,17 +312,16 @@ impl<E: Entry> Link<E> {
         }
         self.buffer.forget_added_changes();
         self.keep_leaf(allowance);
-        if levels > 0 && self.node.get().is_none() && allowance.has_room_for_new_node() {
+        let is_wanted = levels > 0 && self.may_be_kept();
+        if is_wanted && self.node.get().is_none() && allowance.has_room_for_new_node() {
             allowance.new_nodes -= 1;
             if let Some(node) = pages.cached_inner_node(self) {
                 self.node = OnceCell::from(Rc::new(node));
             }
         }
-        let is_wanted = levels > 0 && !self.is_changed;
         let node = self.node.get_mut().filter(|_| is_wanted);
-        // A changed link has no buffer, so its node could not be dropped or decoded again.
         if let Some(Node::Inner(below)) = node.and_then(Rc::get_mut)
-            && below.iter().all(|link| !link.is_changed)
+            && below.iter().all(Link::may_be_kept)
             && let Some(bytes_left) = allowance.bytes.checked_sub(memory_of(below))
         {
             allowance.bytes = bytes_left;

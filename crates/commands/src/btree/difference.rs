@@ -1,13 +1,15 @@
 //! Compares two versions of a tree, and reads only the pages in which they differ.
 //!
 //! A link has the hash of its page, and the changes that the page lacks. So two links with the same
-//! page, hash and buffer lead to the same entries, and neither has to be followed.
+//! page, hash, updates and buffer lead to the same entries, and neither has to be followed.
 //!
 //! **Invariant**: every entry of either tree is in exactly one shared run or unshared leaf.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+
+use mds_types::planted;
 
 use super::entries::Entries;
 use super::{Entry, Link, Node, Tree};
@@ -71,6 +73,7 @@ impl<'a, E: Entry> Comparison<'a, E> {
             }
             if let [Some((old_start, old)), Some((new_start, new))] = links
                 && old.buffer.has_same_changes(&new.buffer)
+                && (old.updates.iter().eq(new.updates.iter()) || planted!(LinkUpdatesNotCompared))
             {
                 comparison.shared.push(SharedRun {
                     old_start,

@@ -80,10 +80,7 @@ impl PageFeed {
             let once = self.read_once(pages, number, link.hash);
             once.or_else(|| pages.node(number, link.hash))
         });
-        let mut node = node.unwrap_or_default();
-        link.buffer
-            .replay(|place, change| node.change(place, change));
-        Rc::new(node)
+        Rc::new(link.child_of(node.unwrap_or_default()))
     }
 
     fn read_once<E: Entry>(&self, pages: &Pages, number: u64, hash: u64) -> Option<Node<E>> {

@@ -14,7 +14,7 @@ use mds_types::prefetch::prefetch_up_to;
 
 use super::buffer::{Step, add_steps};
 use super::entries::USUAL_BYTES;
-use super::{Entry, INNER, INNER_BUFFERED, LEAF};
+use super::{Entry, INNER, INNER_UPDATED, LEAF, is_inner};
 use crate::part::{read_number, read_part};
 
 /// The bytes that are prefetched of each array in an index, which is all of a usual one.
@@ -40,20 +40,27 @@ pub(super) struct Leaf {
 pub(super) struct Inner {
     /// The [head](head_of) of each `from` but the first.
     heads: Box<[u32]>,
-    children: Box<[Child]>,
+    children: Box<[ChildStart]>,
     steps: Box<[Step]>,
+    /// The bytes that the buffer of each link removes. Empty if no link has changes.
+    removed_bytes: Box<[usize]>,
+}
+
+/// Where a link begins: in its page, among the steps, and among the entries.
+#[derive(Clone, Copy)]
+struct ChildStart {
+    offset: u32,
+    step: u32,
+    before: usize,
 }
 
 /// What a search needs of a link.
-pub(super) struct Child {
-    pub(super) page: u64,
-    pub(super) hash: u64,
+pub(super) struct Child<'a> {
+    pub(super) link: Written<'a>,
+    pub(super) is_first: bool,
     /// The entries below the earlier links.
     pub(super) before: usize,
-    /// The bytes that its buffer removes.
-    removed_bytes: usize,
-    from: Range<u32>,
-    steps: Range<u32>,
+    pub(super) steps: &'a [Step],
 }
 
 impl Index {
@@ -63,8 +70,7 @@ impl Index {
             entry_type: TypeId::of::<E>(),
             content: match *page.first()? {
                 LEAF => Content::Leaf(Leaf::of::<E>(page)?),
-                INNER => Content::Inner(Inner::of::<E>(page, false)?),
-                INNER_BUFFERED => Content::Inner(Inner::of::<E>(page, true)?),
+                kind if is_inner(kind) => Content::Inner(Inner::of::<E>(page, kind)?),
                 _ => return None,
             },
         })
@@ -93,7 +99,8 @@ impl Index {
         match &self.content {
             Content::Leaf(it) => size_of_val(&*it.heads) + size_of_val(&*it.starts),
             Content::Inner(it) => {
-                size_of_val(&*it.heads) + size_of_val(&*it.children) + size_of_val(&*it.steps)
+                let links = size_of_val(&*it.heads) + size_of_val(&*it.children);
+                links + size_of_val(&*it.steps) + size_of_val(&*it.removed_bytes)
             }
         }
     }
@@ -114,10 +121,6 @@ fn ties(heads: &[u32], sort_key: &[u8]) -> Range<usize> {
         end += u32::from(*other <= head);
     }
     start as usize..end as usize
-}
-
-fn widened(range: &Range<u32>) -> Range<usize> {
-    range.start as usize..range.end as usize
 }
 
 /// Enough capacity for the items of most pages.
@@ -170,58 +173,82 @@ impl Leaf {
 }
 
 impl Inner {
-    fn of<E: Entry>(page: &[u8], has_buffer: bool) -> Option<Inner> {
-        let (mut children, mut steps) = (Vec::new(), Vec::with_capacity(usual_items(page)));
-        let (mut rest, mut before) = (&page[1..], 0_usize);
+    fn of<E: Entry>(page: &[u8], kind: u8) -> Option<Inner> {
+        let mut heads = Vec::new();
+        let mut children = Vec::new();
+        let mut steps = Vec::new();
+        let mut removed_bytes = Vec::new();
+        let mut rest = &page[1..];
+        let mut before = 0_usize;
         while !rest.is_empty() {
-            let link = Written::read(&mut rest, has_buffer)?;
-            let from = link.from.as_ptr().addr() - page.as_ptr().addr();
-            let (first, buffer_end) = (steps.len(), page.len() - rest.len());
-            let removed_bytes = add_steps::<E>(link.buffer, buffer_end, &mut steps);
-            children.push(Child {
-                page: link.page,
-                hash: link.hash,
+            children.push(ChildStart {
+                offset: (page.len() - rest.len()) as u32,
+                step: steps.len() as u32,
                 before,
-                removed_bytes,
-                from: from as u32..(from + link.from.len()) as u32,
-                steps: first as u32..steps.len() as u32,
             });
+            let link = Written::read(&mut rest, kind)?;
+            let buffer_start = link.buffer.first().and_then(|byte| page.element_offset(byte));
+            let buffer_end = buffer_start.unwrap_or(0) + link.buffer.len();
+            steps.reserve(link.buffer.len() / USUAL_BYTES);
+            removed_bytes.push(add_steps::<E>(link.buffer, buffer_end, &mut steps));
+            heads.push(head_of(link.from));
             before = before.checked_add(link.entries)?;
         }
-        let others = children.iter().skip(1);
+        if steps.is_empty() {
+            removed_bytes.clear();
+        }
         Some(Inner {
-            heads: others.map(|it| head_of(&page[widened(&it.from)])).collect(),
-            children: children.into(),
+            heads: heads.get(1..).unwrap_or_default().into(),
+            children: children[..].into(),
             steps: steps[..].into(),
+            removed_bytes: removed_bytes[..].into(),
         })
     }
 
     /// The bytes that the buffer of each link removes.
     pub(super) fn removed_bytes(&self) -> impl Iterator<Item = usize> {
-        self.children.iter().map(|child| child.removed_bytes)
+        self.removed_bytes.iter().copied()
     }
 
-    /// Each child, with its positions and its buffered changes. The last range has no end.
-    pub(super) fn children(&self) -> impl Iterator<Item = (&Child, Range<usize>, &[Step])> {
-        self.children.iter().enumerate().map(|(at, child)| {
-            let end = self
-                .children
-                .get(at + 1)
-                .map_or(usize::MAX, |next| next.before);
-            (child, child.before..end, &self.steps[widened(&child.steps)])
+    fn child<'a>(&'a self, page: &'a [u8], at: usize) -> Option<Child<'a>> {
+        let start = self.children.get(at)?;
+        let next = self.children.get(at + 1);
+        let steps = start.step as usize..next.map_or(self.steps.len(), |next| next.step as usize);
+        Some(Child {
+            link: start.link(page)?,
+            is_first: at == 0,
+            before: start.before,
+            steps: &self.steps[steps],
         })
     }
 
-    /// The child that covers a sort key, and its buffered changes.
-    pub(super) fn find(&self, page: &[u8], sort_key: &[u8]) -> Option<(&Child, &[Step])> {
+    /// The children that may have these positions.
+    pub(super) fn children<'a>(
+        &'a self,
+        page: &'a [u8],
+        places: &Range<usize>,
+    ) -> impl Iterator<Item = Child<'a>> + use<'a> {
+        let count_to = |place| self.children.partition_point(|start| start.before <= place);
+        let first = count_to(places.start).saturating_sub(1);
+        (first..count_to(places.end)).filter_map(move |at| self.child(page, at))
+    }
+
+    /// The child that covers a sort key.
+    pub(super) fn find<'a>(&'a self, page: &'a [u8], sort_key: &[u8]) -> Option<Child<'a>> {
         let ties = ties(&self.heads, sort_key);
         let tied = &self.children.get(1..)?[ties.clone()];
-        let at = ties.start + tied.partition_point(|it| page[widened(&it.from)] <= *sort_key);
-        let child = &self.children[at];
-        let steps = &self.steps[widened(&child.steps)];
+        let begins_before =
+            |start: &ChildStart| start.link(page).is_some_and(|link| link.from <= sort_key);
+        let child = self.child(page, ties.start + tied.partition_point(begins_before))?;
         // They arrive while the child is searched.
-        prefetch_up_to(steps, PREFETCHED_BYTES_MAX);
-        Some((child, steps))
+        prefetch_up_to(child.steps, PREFETCHED_BYTES_MAX);
+        Some(child)
+    }
+}
+
+impl ChildStart {
+    fn link<'a>(&self, page: &'a [u8]) -> Option<Written<'a>> {
+        Written::read(&mut page.get(self.offset as usize..)?, *page.first()?)
     }
 }
 
@@ -233,11 +260,15 @@ pub(super) struct Written<'a> {
     pub(super) hash: u64,
     pub(super) from: &'a [u8],
     pub(super) buffer: &'a [u8],
+    pub(super) updates: &'a [u8],
 }
 
 impl<'a> Written<'a> {
+    /// `kind` is the first byte of its page.
     #[inline]
-    pub(super) fn read(rest: &mut &'a [u8], has_buffer: bool) -> Option<Written<'a>> {
+    pub(super) fn read(rest: &mut &'a [u8], kind: u8) -> Option<Written<'a>> {
+        let has_buffer = kind != INNER;
+        let has_updates = kind == INNER_UPDATED;
         Some(Written {
             page: read_number(rest)?,
             entries: usize::try_from(read_number(rest)?).ok()?,
@@ -245,6 +276,7 @@ impl<'a> Written<'a> {
             hash: rest.try_get_u64().ok()?,
             from: read_part(rest)?,
             buffer: if has_buffer { read_part(rest)? } else { &[] },
+            updates: if has_updates { read_part(rest)? } else { &[] },
         })
     }
 }

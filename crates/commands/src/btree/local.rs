@@ -18,8 +18,8 @@ use mds_types::{Body, Collection, Record, Version};
 use rustc_hash::FxHashMap;
 
 use super::index::Written;
+use super::is_inner;
 use super::pages::PageName;
-use super::{INNER, INNER_BUFFERED};
 
 /// Enough for the path to the first leaf.
 const FIRST_WAITS: usize = 8;
@@ -73,7 +73,7 @@ fn children(page: &[u8], mut name: PageName) -> Vec<(PageName, u64)> {
     let Some((kind, mut rest)) = page.split_first() else {
         return Vec::new();
     };
-    let links = std::iter::from_fn(|| Written::read(&mut rest, *kind == INNER_BUFFERED));
+    let links = std::iter::from_fn(|| Written::read(&mut rest, *kind));
     let child = |link: Written<'_>| {
         *name.last_chunk_mut()? = link.page.to_be_bytes();
         Some((name, link.hash))
@@ -99,7 +99,7 @@ impl LocalPages {
     /// The run uses this page, from whatever source.
     pub(super) fn note_used(&mut self, page: &Bytes) {
         self.used += 1;
-        if matches!(page.first(), Some(&(INNER | INNER_BUFFERED))) {
+        if page.first().is_some_and(|kind| is_inner(*kind)) {
             self.parents.truncate(PARENTS_MAX - 1);
             self.parents.push_front(page.clone());
         }
@@ -144,10 +144,12 @@ impl LocalPages {
         has: impl Fn(&(PageName, u64)) -> bool,
     ) -> Vec<PageName> {
         let mut families = self.parents.iter().map(|page| children(page, link.0));
+        // The hash in the parent is outdated if the link has an update.
+        let is_link = |sibling: &(PageName, u64)| sibling.0 == link.0;
         let siblings = families
-            .find(|family| family.contains(&link))
+            .find(|family| family.iter().any(is_link))
             .unwrap_or_default();
-        let mut sides = siblings.split(|sibling| *sibling == link);
+        let mut sides = siblings.split(is_link);
         let before = sides.next().unwrap_or(&[]);
         let after = sides.next().unwrap_or(&[]);
         let count = AHEAD_MAX.min(FIRST_AHEAD + self.used);

@@ -8,6 +8,7 @@
 //! leaf    0 | entry | entry ...
 //! inner   1 | page | entries | bytes | hash 8 | from ...      from: a part, the rest are numbers
 //!         2 | page | entries | bytes | hash 8 | from | buffer ...         buffer: a part too
+//!         5 | page | entries | bytes | hash 8 | from | buffer | updates ...     and updates
 //! ```
 //!
 //! Changes are kept in a [`buffer`] with the link to their page, so most of them write only the
@@ -15,7 +16,8 @@
 //! and [`early`] decide what is flushed to pages, and [`reclaim`] frees the space of removed
 //! entries. The [`cache`] keeps pages between executions, each with an [`index`] for searches.
 //! The inner nodes of hot trees stay [`decoded`].
-//! A [`group`] of keys is searched for together. A large entry lies in [`overflow`] pages.
+//! A large tree [writes its changes through](write_through) to the leaves, and buffers only the
+//! [`updates`] of their links. A large entry lies in [`overflow`] pages.
 //! [`difference`] compares two versions of a tree.
 //!
 //! **Invariants**
@@ -34,7 +36,6 @@ mod difference;
 mod early;
 mod entries;
 mod feed;
-mod group;
 mod index;
 pub(crate) mod local;
 mod orphans;
@@ -49,7 +50,9 @@ mod seek;
 mod sorter;
 #[cfg(test)]
 pub(crate) mod tests;
+mod updates;
 mod walk;
+mod write_through;
 
 use std::cell::{Cell, OnceCell};
 use std::cmp::Ordering;
@@ -65,11 +68,11 @@ use decoded::KnownLeaf;
 pub(crate) use difference::{Changed, SharedRun};
 use entries::Entries;
 pub(crate) use feed::PageFeed;
-pub(crate) use group::{GROUP_KEYS_MAX, GROUP_KEYS_MIN, Spots};
 use index::{Content, Written};
 pub(crate) use removals::{REBUILT_BYTES_MAX, Removals};
 pub(crate) use seek::Spot;
 pub(crate) use sorter::Sorter;
+use updates::{Extent, Updates};
 pub(crate) use walk::MANY_ENTRIES_MIN;
 
 use crate::btree::pages::{Dropped, Location, Opened, PageReader};
@@ -80,6 +83,12 @@ const INNER: u8 = 1;
 const INNER_BUFFERED: u8 = 2;
 const OVERFLOW_HEAD: u8 = 3;
 // 4 marks the root of an ordered hash: see `fields/ordered.rs`.
+const INNER_UPDATED: u8 = 5;
+
+/// Whether a page that begins with this byte is an inner node.
+fn is_inner(kind: u8) -> bool {
+    matches!(kind, INNER | INNER_BUFFERED | INNER_UPDATED)
+}
 
 /// A leaf in memory is split above this many entries, because inserting into it takes linear time.
 const LEAF_ENTRIES_MAX: usize = 1024;
@@ -162,11 +171,16 @@ pub(crate) struct Tree<E: Entry> {
 struct Pages {
     location: Option<Location>,
     reader: PageReader,
+    /// The tree has written changes through. Its root then keeps the form with updates, because
+    /// release 0.6.0 refuses such a root, but takes such a page for an empty one.
+    may_have_updates: bool,
     /// Pages that were unlinked.
     dropped: Vec<Dropped>,
     /// The bytes that removals and shorter replacements have taken away since the tree was packed.
     shrunk_bytes: usize,
-    /// The searches by sort key since the root was read.
+    /// The changes of single entries since the root was read.
+    changes: usize,
+    /// The searches by sort key since then.
     searches: Cell<usize>,
     /// The tree stays [`decoded`] for so many more executions, even if it is not hot in them.
     decoded_executions_left: usize,
@@ -199,11 +213,14 @@ struct Link<E> {
     /// None if the child has not been stored yet.
     page: Option<u64>,
     hash: u64,
-    /// The changes that the child's page does not contain yet.
+    /// What the child's page does not contain yet: new links to leaves, and then changes.
+    updates: Updates,
     buffer: Buffer,
     /// The child's page must be written: it does not exist, or the buffer lacks some of its
     /// changes.
     is_changed: bool,
+    /// It comes from an update, so its child is a leaf that may have become small.
+    is_updated_leaf: bool,
     /// Neither `from` nor the buffer is a slice of a page.
     owns_bytes: bool,
     /// A savepoint shares it until it changes.
@@ -241,26 +258,22 @@ impl<E: Entry> Node<E> {
     }
 
     fn take(mut bytes: Bytes) -> Option<Node<E>> {
-        let has_buffer = match bytes.try_get_u8().ok()? {
-            LEAF => return Some(Node::Leaf(Entries::read(bytes)?)),
-            INNER => false,
-            INNER_BUFFERED => true,
-            _ => return None,
-        };
-        let (mut links, mut rest) = (Vec::with_capacity(USUAL_LINKS), &bytes[..]);
+        let kind = bytes.try_get_u8().ok()?;
+        if !is_inner(kind) {
+            return (kind == LEAF).then(|| Entries::read(bytes).map(Node::Leaf))?;
+        }
+        let mut links = Vec::with_capacity(USUAL_LINKS.max(bytes.len().min(1_024) / LINK_BYTES));
+        let mut rest = &bytes[..];
         while !rest.is_empty() {
-            let link = Written::read(&mut rest, has_buffer)?;
-            links.push(Link {
-                page: Some(link.page),
+            let link = Written::read(&mut rest, kind)?;
+            let extent = Extent {
                 entries: link.entries,
                 bytes: link.bytes,
-                hash: link.hash,
-                from: bytes.slice_ref(link.from),
+            };
+            links.push(Link {
+                updates: Updates::of(&bytes, link.updates),
                 buffer: Buffer::of(bytes.slice_ref(link.buffer)),
-                is_changed: false,
-                owns_bytes: false,
-                node: OnceCell::new(),
-                leaf: OnceCell::new(),
+                ..Link::stored(bytes.slice_ref(link.from), extent, link.page, link.hash)
             });
         }
         Some(Node::Inner(links))
@@ -268,22 +281,37 @@ impl<E: Entry> Node<E> {
 
     /// Every link must have a page.
     fn put(&self, out: &mut BytesMut) {
+        self.put_with_updates(out, false);
+    }
+
+    /// `may_have_updates` gives an inner node the form with updates, even if it has none.
+    fn put_with_updates(&self, out: &mut BytesMut, may_have_updates: bool) {
         match self {
             Node::Leaf(leaf) => {
                 out.put_u8(LEAF);
                 leaf.put(out);
             }
             Node::Inner(links) => {
-                let has_buffer = links.iter().any(|link| link.buffer.bytes() > 0);
-                out.put_u8(if has_buffer { INNER_BUFFERED } else { INNER });
+                let has_updates = links.iter().any(|link| !link.updates.is_empty());
+                let kind = if may_have_updates || has_updates {
+                    INNER_UPDATED
+                } else if links.iter().any(|link| link.buffer.bytes() > 0) {
+                    INNER_BUFFERED
+                } else {
+                    INNER
+                };
+                out.put_u8(kind);
                 for link in links {
                     put_number(out, link.page.unwrap_or_default());
                     put_number(out, link.entries as u64);
                     put_number(out, link.bytes as u64);
                     out.put_u64(link.hash);
                     put_part(out, &link.from);
-                    if has_buffer {
+                    if kind != INNER {
                         link.buffer.put(out);
+                    }
+                    if kind == INNER_UPDATED {
+                        link.updates.put(out);
                     }
                 }
             }
@@ -310,7 +338,7 @@ impl<E: Entry> Node<E> {
 
     /// The approximate size of its page, including buffers.
     fn page_bytes(&self) -> usize {
-        let buffer = |link: &Link<E>| link.buffer.bytes() + 2;
+        let buffer = |link: &Link<E>| link.buffered_bytes() + 2;
         let buffer: usize = match self {
             Node::Leaf(_) => 0,
             Node::Inner(links) => links.iter().map(buffer).sum(),
@@ -375,8 +403,7 @@ impl<E: Entry> Node<E> {
         let first = &mut links[index];
         first.entries = first.entries.saturating_sub(link.entries);
         first.bytes = first.bytes.saturating_sub(link.bytes);
-        first.is_changed = true;
-        first.buffer.clear();
+        first.mark_changed();
         links.insert(index + 1, link);
     }
 }
@@ -436,15 +463,28 @@ impl<E: Entry> Link<E> {
     fn of(from: Bytes, node: Node<E>) -> Link<E> {
         let (entries, bytes) = node.extent();
         Link {
-            from,
-            entries,
-            bytes,
             page: None,
-            hash: 0,
-            buffer: Buffer::default(),
             is_changed: true,
-            owns_bytes: false,
             node: OnceCell::from(Rc::new(node)),
+            ..Link::stored(from, Extent { entries, bytes }, 0, 0)
+        }
+    }
+
+    /// A link to a page that has all changes.
+    #[inline]
+    fn stored(from: Bytes, extent: Extent, page: u64, hash: u64) -> Link<E> {
+        Link {
+            from,
+            entries: extent.entries,
+            bytes: extent.bytes,
+            page: Some(page),
+            hash,
+            updates: Updates::default(),
+            buffer: Buffer::default(),
+            is_changed: false,
+            is_updated_leaf: false,
+            owns_bytes: false,
+            node: OnceCell::new(),
             leaf: OnceCell::new(),
         }
     }
@@ -456,11 +496,28 @@ impl<E: Entry> Link<E> {
     fn node(&self, pages: &Pages) -> &Node<E> {
         self.node.get_or_init(|| {
             let node = self.page.and_then(|page| pages.node::<E>(page, self.hash));
-            let mut node = node.unwrap_or_default();
-            self.buffer
-                .replay(|place, change| node.change(place, change));
-            Rc::new(node)
+            Rc::new(self.child_of(node.unwrap_or_default()))
         })
+    }
+
+    /// Turns its decoded page into its child.
+    fn child_of(&self, mut page: Node<E>) -> Node<E> {
+        self.updates.apply(&mut page);
+        self.buffer
+            .replay(|place, change| page.change(place, change));
+        page
+    }
+
+    /// The bytes of its updates and its buffer.
+    fn buffered_bytes(&self) -> usize {
+        self.updates.bytes() + self.buffer.bytes()
+    }
+
+    /// Has the page of its decoded child written, which leaves nothing to buffer.
+    fn mark_changed(&mut self) {
+        self.is_changed = true;
+        self.updates = Updates::default();
+        self.buffer.clear();
     }
 
     fn change(&mut self, place: usize, change: &Change<'_, E>) {
@@ -487,8 +544,7 @@ impl<E: Entry> Link<E> {
     /// The child, whose page is marked to be written.
     fn node_mut(&mut self, pages: &Pages) -> &mut Node<E> {
         self.node(pages);
-        self.is_changed = true;
-        self.buffer.clear();
+        self.mark_changed();
         // `self.node` has just initialized the cell.
         self.decoded_mut().expect("a node that was read")
     }
@@ -540,9 +596,11 @@ impl<E: Entry> Tree<E> {
         bytes: Bytes,
         reader: PageReader,
     ) -> Option<Tree<E>> {
+        let may_have_updates = bytes.first() == Some(&INNER_UPDATED);
         let mut tree = Tree {
             root: Node::take(bytes)?,
             pages: Pages {
+                may_have_updates,
                 location: Some(location),
                 reader,
                 ..Pages::default()
@@ -561,7 +619,7 @@ impl<E: Entry> Tree<E> {
 
     pub(crate) fn put_root(&self, out: &mut BytesMut) {
         out.reserve(self.root.page_bytes());
-        self.root.put(out);
+        self.root.put_with_updates(out, self.pages.may_have_updates);
     }
 
     /// Writes the root with a length prefix, so that more data can follow.
@@ -686,6 +744,7 @@ impl<E: Entry> Tree<E> {
     }
 
     fn change(&mut self, place: usize, change: &Change<'_, E>) {
+        self.pages.changes += 1;
         self.pages.shrunk_bytes += change.removed_bytes.saturating_sub(change.added_bytes);
         self.root.change(place, change);
         if self.root.is_too_wide() {

@@ -148,6 +148,7 @@ impl Pages {
             from: (last.as_ref()).map_or(link.from.clone(), |last| separator(last, &key)),
             entries: 1,
             bytes: link.bytes.saturating_sub(before.bytes() + after.bytes()),
+            updates: Default::default(),
             buffer: Default::default(),
             node: Default::default(),
             leaf: Default::default(),

@@ -3,7 +3,7 @@
 //! If changes are scattered, the links of an inner node share its buffer space. With a hundred
 //! links, each flush would write a page for one or two changes. So such trees have narrow inner
 //! nodes with large buffers (a B-epsilon tree). They are deeper, but a change costs only a fraction
-//! of a page write per level. None of these sizes is part of the format.
+//! of a page write per level. A large tree [writes through](super::write_through) instead. None of these sizes is part of the format.
 
 use bytes::{Bytes, BytesMut};
 
@@ -24,7 +24,8 @@ const NARROW_PAGES_MAX: usize = 512;
 
 /// The size limits of the parts of a tree.
 #[derive(Clone, Copy)]
-struct Shape {
+pub(super) struct Shape {
+    writes_through: bool,
     leaf_bytes_max: usize,
     /// The links of an inner node, without their buffers.
     inner_bytes_max: usize,
@@ -41,6 +42,27 @@ struct Watermarks {
     low_bytes: usize,
 }
 
+/// Whether a node is the first and the last of its level.
+#[derive(Clone, Copy)]
+pub(super) struct Edges {
+    is_first: bool,
+    is_last: bool,
+}
+
+impl Edges {
+    pub(super) const BOTH: Edges = Edges {
+        is_first: true,
+        is_last: true,
+    };
+
+    pub(super) fn of_child(self, index: usize, count: usize) -> Edges {
+        Edges {
+            is_first: self.is_first && index == 0,
+            is_last: self.is_last && index + 1 == count,
+        }
+    }
+}
+
 impl Shape {
     fn of<E: Entry>(writer: &PageWriter<'_>, tree_bytes: usize) -> Shape {
         let (page, buffer) = (writer.sizes.page_bytes_max, writer.sizes.late_bytes_max);
@@ -48,30 +70,45 @@ impl Shape {
             high_bytes,
             low_bytes,
         };
-        match E::IS_SCATTERED && buffer > 0 {
-            true => Shape {
+        let is_scattered = E::IS_SCATTERED && buffer > 0;
+        if is_scattered && tree_bytes > writer.sizes.buffered_tree_bytes_max {
+            // Each change rewrites a leaf. Updates are short, so many links can share a buffer.
+            let tune = super::pages::tune;
+            let own = buffer * tune("BUF", 8) / 8;
+            Shape {
+                writes_through: true,
+                leaf_bytes_max: page * tune("LEAF", 4) / 8,
+                inner_bytes_max: page * tune("INNER", 2) / 8,
+                buffer: marks(own, 3 * own / 4),
+                root_buffer: marks(buffer, buffer / 2),
+            }
+        } else if is_scattered {
+            Shape {
+                writes_through: false,
                 leaf_bytes_max: page,
                 inner_bytes_max: page / 16,
                 buffer: marks(2 * buffer, 3 * buffer / 2),
                 // Flush everything, because a write to any page costs the extra round trip.
                 root_buffer: marks(buffer, 0),
-            },
+            }
+        } else if E::PROFILE == Profile::Queue && writer.keeps_records_short() {
             // The root is rewritten for each push and each pop, so it buffers little.
-            false if E::PROFILE == Profile::Queue && writer.keeps_records_short() => Shape {
+            let is_narrow = tree_bytes <= NARROW_PAGES_MAX * page;
+            Shape {
+                writes_through: false,
                 leaf_bytes_max: page,
-                inner_bytes_max: match tree_bytes <= NARROW_PAGES_MAX * page {
-                    true => page / 8,
-                    false => page,
-                },
+                inner_bytes_max: if is_narrow { page / 8 } else { page },
                 buffer: marks(buffer / 8, buffer / 32),
                 root_buffer: marks(buffer / 8, 0),
-            },
-            false => Shape {
+            }
+        } else {
+            Shape {
+                writes_through: false,
                 leaf_bytes_max: page,
                 inner_bytes_max: page,
                 buffer: marks(buffer, buffer / 2),
                 root_buffer: marks(buffer / 2, buffer / 4),
-            },
+            }
         }
     }
 
@@ -117,18 +154,34 @@ impl<E: Entry> Tree<E> {
     /// Prepares the tree for storage in pages.
     pub(crate) fn pack_in_pages(&mut self, writer: &mut PageWriter<'_>) {
         let shape = Shape::of::<E>(writer, self.bytes());
+        // The execution will be repeated, and its changes may be in the wrong leaves.
+        if shape.writes_through && self.location().is_some() && self.is_short_of_pages() {
+            return;
+        }
         self.reclaim(writer);
         self.pages.location = Some(writer.location_of(self.pages.location.take()));
         let mut links = match std::mem::take(&mut self.root) {
             Node::Inner(links) => links,
             leaf => vec![Link::of(Bytes::new(), leaf)],
         };
-        if E::IS_SCATTERED && writer.keeps_records_short() && early::is_due(&links, writer.sizes) {
+        let is_flush_due = |links: &[Link<E>], writer: &PageWriter<'_>| {
+            E::IS_SCATTERED && writer.keeps_records_short() && early::is_due(links, writer.sizes)
+        };
+        let writes_pages = |links: &[Link<E>]| {
+            early::is_write_through_due(links)
+                || links.iter().any(|link| link.is_changed)
+                || early::buffered_bytes(links) > shape.root_buffer.high_bytes
+                || is_flush_due(links, writer)
+        };
+        if shape.writes_through && writes_pages(&links) {
+            self.pages.write_through(&mut links, writer, shape);
+        }
+        if is_flush_due(&links, writer) {
             self.pages.flush(&mut links, Watermarks::default());
         }
         let root_buffer = (shape, shape.root_buffer);
         self.pages
-            .settle(&mut links, writer, root_buffer, (true, true));
+            .settle(&mut links, writer, root_buffer, Edges::BOTH);
         // A root with a single child is replaced by that child.
         while let [link] = &mut links[..]
             && !link.has_overflow()
@@ -140,7 +193,7 @@ impl<E: Entry> Tree<E> {
                 _ => break,
             }
             self.pages
-                .settle(&mut links, writer, root_buffer, (true, true));
+                .settle(&mut links, writer, root_buffer, Edges::BOTH);
         }
         loop {
             let root = Node::Inner(links);
@@ -150,7 +203,7 @@ impl<E: Entry> Tree<E> {
             }
             let root = Link::of(Bytes::new(), root);
             let mut parts = Vec::new();
-            root.divide(shape, (true, true), &mut parts);
+            root.divide(shape, Edges::BOTH, &mut parts);
             if parts.len() == 1 {
                 let root = parts.pop().and_then(|mut root| root.take_decoded());
                 self.root = root.unwrap_or_default();
@@ -167,26 +220,25 @@ impl<E: Entry> Tree<E> {
 }
 
 impl Pages {
-    /// Flushes, joins and splits the changed children of an inner node. `edges`: whether the node
-    /// is the first and the last of its level.
+    /// Flushes, joins and splits the changed children of an inner node.
     fn settle<E: Entry>(
         &mut self,
         links: &mut Vec<Link<E>>,
         writer: &mut PageWriter<'_>,
         (shape, marks): (Shape, Watermarks),
-        (is_first, is_last): (bool, bool),
+        edges: Edges,
     ) {
         self.flush(links, marks);
-        if !links.iter().any(|link| link.is_changed) {
+        if !links.iter().any(Link::may_have_shrunk) {
             return;
         }
         let count = links.len();
         for (index, link) in links.iter_mut().enumerate() {
-            let edges = (is_first && index == 0, is_last && index + 1 == count);
+            let edges = edges.of_child(index, count);
             if link.is_changed
                 && let Some(Node::Inner(below)) = link.decoded_mut()
             {
-                self.flush_removals(below, writer, edges.0 || edges.1);
+                self.flush_removals(below, writer, edges.is_first || edges.is_last);
                 let marks = shape.buffer_of(below, writer);
                 self.settle(below, writer, (shape, marks), edges);
             }
@@ -208,7 +260,7 @@ impl Pages {
         }
         let count = joined.len();
         for (index, link) in joined.into_iter().enumerate() {
-            let edges = (is_first && index == 0, is_last && index + 1 == count);
+            let edges = edges.of_child(index, count);
             link.divide(shape, edges, links);
         }
         self.store(links, writer);
@@ -218,7 +270,7 @@ impl Pages {
     /// page write costs the same.
     fn flush<E: Entry>(&self, links: &mut Vec<Link<E>>, marks: Watermarks) {
         self.split_beside_overflow(links);
-        let sizes = links.iter().map(|link| link.buffer.bytes());
+        let sizes = links.iter().map(Link::buffered_bytes);
         let mut bytes: usize = sizes.clone().sum();
         if bytes > marks.high_bytes {
             for (index, late_bytes) in largest_first(sizes.enumerate().collect()) {
@@ -244,7 +296,7 @@ impl Pages {
     }
 
     /// Writes the changed pages. Their children must have been written.
-    fn store<E: Entry>(&mut self, links: &mut [Link<E>], writer: &mut PageWriter<'_>) {
+    pub(super) fn store<E: Entry>(&mut self, links: &mut [Link<E>], writer: &mut PageWriter<'_>) {
         for link in links.iter_mut().filter(|link| link.is_changed) {
             let is_large = writer.has_overflow
                 && link.bytes > writer.sizes.leaf_bytes_max()
@@ -288,8 +340,15 @@ impl Pages {
 }
 
 impl<E: Entry> Link<E> {
+    fn may_have_shrunk(&self) -> bool {
+        self.is_changed || self.is_updated_leaf
+    }
+
     /// Whether this child and the next should be merged.
     fn may_join(&self, pages: &Pages, next: &Link<E>, shape: Shape) -> bool {
+        if self.is_updated_leaf || next.is_updated_leaf {
+            return self.bytes + next.bytes <= shape.leaf_bytes_max / 2;
+        }
         if !self.is_changed && !next.is_changed {
             return false;
         }
@@ -331,7 +390,7 @@ impl<E: Entry> Link<E> {
 
     /// Splits the child into nodes that fit into pages. At an edge of the tree the other nodes are
     /// left full, because entries are appended there.
-    fn divide(mut self, shape: Shape, edges: (bool, bool), parts: &mut Vec<Link<E>>) {
+    pub(super) fn divide(mut self, shape: Shape, edges: Edges, parts: &mut Vec<Link<E>>) {
         let fits = |node: &Node<E>| node.own_bytes() <= shape.bytes_max(node);
         if !self.is_changed || self.node.get().is_none_or(|node| fits(node)) {
             return parts.push(self);
@@ -363,7 +422,7 @@ fn lengths_of(
     mut sizes: Vec<usize>,
     least: usize,
     page_bytes_max: usize,
-    (is_first, is_last): (bool, bool),
+    Edges { is_first, is_last }: Edges,
 ) -> Vec<usize> {
     let total: usize = sizes.iter().sum();
     let most = match is_first == is_last {

@@ -80,6 +80,8 @@ pub struct Sizes {
     /// The size of the buffered changes in one page. With zero, every change is written to its leaf
     /// at once.
     pub late_bytes_max: usize,
+    /// A sorted tree above this size [writes its changes through](super::write_through).
+    pub buffered_tree_bytes_max: usize,
 }
 
 impl Default for Sizes {
@@ -88,8 +90,17 @@ impl Default for Sizes {
             whole_bytes_max: 16 * 1024,
             page_bytes_max: 4 * 1024,
             late_bytes_max: 8 * 1024,
+            buffered_tree_bytes_max: tune("T", 8 * 1024 * 1024),
         }
     }
+}
+
+/// TUNE
+pub(crate) fn tune(name: &'static str, default: usize) -> usize {
+    static ALL: std::sync::LazyLock<Vec<(String, usize)>> = std::sync::LazyLock::new(|| {
+        std::env::vars().filter_map(|(k, v)| Some((k.strip_prefix("TUNE_")?.to_owned(), v.parse().ok()?))).collect()
+    });
+    ALL.iter().find(|x| x.0 == name).map_or(default, |x| x.1)
 }
 
 /// A small hash has at most this many times the usual size of a collection in one record. By
@@ -97,6 +108,14 @@ impl Default for Sizes {
 const SMALL_HASH_FACTOR: usize = 5;
 
 impl Sizes {
+    /// The same sizes for a cluster in which some nodes cannot read link updates.
+    pub fn without_write_through(self) -> Sizes {
+        Sizes {
+            buffered_tree_bytes_max: usize::MAX,
+            ..self
+        }
+    }
+
     /// Whether a tree with so many fields of a hash is small enough to be read at once.
     pub(crate) fn is_small_hash(self, fields: usize, bytes: usize) -> bool {
         fields <= PACKED_FIELDS_MAX

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use mds_types::planted;
 use rustc_hash::FxHashMap;
 
-use super::cache::{Locked, Page, PageCache};
+use super::cache::{Page, PageCache};
 use super::index::Index;
 use super::local::LocalPages;
 use super::pages::PageName;
@@ -78,13 +78,6 @@ fn has_hash(page: &Page, hash: u64) -> bool {
 
 fn cached(cache: Option<&PageCache>, name: &PageName, hash: u64) -> Option<Arc<Page>> {
     cache?.get(name).filter(|page| has_hash(page, hash))
-}
-
-/// The bytes and the index of a cached page, if it can be searched while the cache is locked.
-pub(super) fn searchable<E: Entry>(page: &Page, hash: u64) -> Option<(&Bytes, &Index)> {
-    let index = page.index_of::<E>()?;
-    let is_short = page.bytes.len() <= KEPT_PAGE_BYTES_MAX;
-    (is_short && has_hash(page, hash)).then_some((&page.bytes, index))
 }
 
 impl Pages {
@@ -336,14 +329,6 @@ impl PageReader {
             true => Some(page),
             false => pages.index::<E>(name, &page),
         }
-    }
-
-    /// Searches the cache, if its indexed pages do not count as lent. `search` must not use the
-    /// reader.
-    pub(super) fn search_cache<T>(&self, search: impl FnOnce(&Locked<'_>) -> T) -> Option<T> {
-        let pages = self.0.borrow();
-        let cache = pages.filled_cache()?;
-        (!pages.headroom.is_exhausted).then(|| search(&cache.lock()))
     }
 
     /// The page with this name and hash, if the cache has it. It does not count as lent.

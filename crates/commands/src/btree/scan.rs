@@ -1,7 +1,8 @@
 //! Visits a range of entries in their encoded form, without decoding the pages on the way.
 //!
 //! Undoing the changes in a buffer, newest first, splits a range into entries of that buffer and
-//! ranges of the page below it.
+//! ranges of the page below it. The inner pages of a path with [updates](super::updates) are
+//! decoded all the same.
 //!
 //! **Invariant**: the entries are the same as with decoded pages.
 
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use super::buffer::{Kind, Step};
 use super::index::Content;
 use super::seek::DEPTH_MAX;
-use super::{Entry, Node, Pages, Tree, overflow};
+use super::{Entry, INNER_UPDATED, Node, Pages, Tree, overflow};
 use crate::Refusal;
 
 /// A longer range is read from decoded pages, which copies no entry.
@@ -81,7 +82,8 @@ impl<E: Entry> Node<E> {
             let Some(places) = within(&places, child.clone()) else {
                 continue;
             };
-            let Some(page) = link.page.filter(|_| link.is_skimmed()) else {
+            let is_skimmed = link.is_skimmed() && link.updates.is_empty();
+            let Some(page) = link.page.filter(|_| is_skimmed) else {
                 link.node(pages).scan(pages, places, visit)?;
                 continue;
             };
@@ -130,15 +132,21 @@ impl Pages {
             Some(Content::Leaf(leaf)) => leaf
                 .starts(places)
                 .try_for_each(|start| visit(entry_at(start))),
+            Some(Content::Inner(_)) if page.bytes.first() == Some(&INNER_UPDATED) => {
+                let node = Node::<E>::of_page(&page).unwrap_or_default();
+                node.scan(self, places, visit)
+            }
             Some(Content::Inner(inner)) => {
-                inner.children().try_for_each(|(child, covered, steps)| {
+                inner.children(&page.bytes, &places).try_for_each(|child| {
+                    let link = &child.link;
                     let buffered = Buffered {
-                        steps,
+                        steps: child.steps,
                         entry_at,
                         below: &|places, visit| {
-                            self.scan::<E>((child.page, child.hash), places, depth - 1, visit)
+                            self.scan::<E>((link.page, link.hash), places, depth - 1, visit)
                         },
                     };
+                    let covered = child.before..child.before.saturating_add(link.entries);
                     within(&places, covered).map_or(Ok(()), |places| buffered.scan(places, visit))
                 })
             }

@@ -2,7 +2,8 @@
 //!
 //! Decoding a page applies all its buffered changes. A search needs less: the position of the key
 //! in the leaf, and how each buffered change above the leaf shifts that position. A page's
-//! [index](super::index) has both at hand.
+//! [index](super::index) has both at hand. The [updates](super::updates) on the path shift the
+//! position too, and may lead to a newer leaf.
 //!
 //! **Invariant**: the result is the same as with decoded pages.
 
@@ -15,6 +16,7 @@ use mds_types::prefetch::prefetch;
 use super::buffer::{Kind, Step};
 use super::cache::Page;
 use super::index::{Content, Leaf};
+use super::updates::NewestLeaf;
 use super::{Entry, Link, Node, Pages, overflow};
 
 /// A child with a larger buffer is decoded, because every search would scan that buffer.
@@ -44,19 +46,20 @@ impl<E: Entry> Spot<E> {
         entry: None,
     };
 
+    /// Wraps around, so that updates can take entries away.
     pub(super) fn behind(self, entries: usize) -> Spot<E> {
-        let place = self.place.saturating_add(entries);
+        let place = self.place.wrapping_add(entries);
         Spot { place, ..self }
     }
 
-    pub(super) fn in_leaf(leaf: &Leaf, page: &Bytes, sort_key: &[u8]) -> Spot<E> {
+    fn in_leaf(leaf: &Leaf, page: &Bytes, sort_key: &[u8]) -> Spot<E> {
         let (place, start) = leaf.find::<E>(page, sort_key);
         let entry = start.and_then(|start| E::take(&mut page.slice(start..)));
         Spot { place, entry }
     }
 
     /// Adjusts the result for these buffered changes. `from` gives the bytes from an offset on.
-    pub(super) fn follow<'a>(
+    fn follow<'a>(
         &mut self,
         steps: &[Step],
         from: impl Fn(usize) -> &'a [u8],
@@ -75,7 +78,7 @@ impl<E: Entry> Spot<E> {
                     let run = sorted_run(steps.as_slice(), self.place + stride, stride);
                     let order_of = |it: &Step| E::cmp_written(from(it.start as usize), sort_key);
                     let alike = run.partition_point(|it| order_of(it) == Some(order));
-                    self.place += stride * (1 + alike);
+                    self.place = self.place.wrapping_add(stride * (1 + alike));
                     steps = steps.as_slice()[alike..].iter();
                 }
                 Some(Ordering::Equal) => {
@@ -119,13 +122,13 @@ impl<E: Entry> Node<E> {
     pub(super) fn seek(&self, pages: &Pages, sort_key: &[u8]) -> Spot<E> {
         match self.descend(pages, sort_key) {
             (spot, None) => spot,
-            (start, Some(link)) => link.seek(pages, sort_key, None).behind(start.place),
+            (start, Some(link)) => link.seek(pages, sort_key).behind(start.place),
         }
     }
 
     /// Searches the decoded nodes. If the search goes on in a page, returns the link to that page
     /// and the position at which it starts.
-    pub(super) fn descend(&self, pages: &Pages, sort_key: &[u8]) -> (Spot<E>, Option<&Link<E>>) {
+    fn descend(&self, pages: &Pages, sort_key: &[u8]) -> (Spot<E>, Option<&Link<E>>) {
         let (mut node, mut before) = (self, 0_usize);
         loop {
             let links = match node {
@@ -161,7 +164,7 @@ impl<E: Entry> Node<E> {
 }
 
 /// `from <= sort_key`. Most separators are so short that a call of `memcmp` would take longer.
-fn is_at_most(from: &[u8], sort_key: &[u8]) -> bool {
+pub(super) fn is_at_most(from: &[u8], sort_key: &[u8]) -> bool {
     let mut first = from.iter().zip(sort_key).take(size_of::<u64>());
     match first.find(|(one, other)| one != other) {
         Some((one, other)) => one < other,
@@ -177,20 +180,23 @@ impl<E: Entry> Link<E> {
             && self.buffer.added_changes() <= SKIMMED_CHANGES_MAX
     }
 
-    /// Searches its page, unless the result there is `known`, and then its buffer.
-    pub(super) fn seek(&self, pages: &Pages, sort_key: &[u8], known: Option<Spot<E>>) -> Spot<E> {
-        let Some(mut spot) = known.or_else(|| self.seek_in_page(pages, sort_key)) else {
+    /// Searches its page, and then its buffer.
+    fn seek(&self, pages: &Pages, sort_key: &[u8]) -> Spot<E> {
+        let Some(mut spot) = self.seek_in_page(pages, sort_key) else {
             return Spot::FIRST;
         };
         let from = |start| self.buffer.bytes_from(start);
         spot.follow(self.buffer.steps::<E>(), from, sort_key);
+        // Only wrong counts lead beyond the end.
+        spot.place = spot.place.min(self.entries);
         spot
     }
 
     /// None if a page is missing or damaged.
     fn seek_in_page(&self, pages: &Pages, sort_key: &[u8]) -> Option<Spot<E>> {
+        let mut newest = NewestLeaf::default();
         if let Some(page) = self.known_leaf() {
-            return in_indexed_page(pages, page, sort_key, DEPTH_MAX);
+            return in_indexed_page(pages, page, sort_key, newest, DEPTH_MAX);
         }
         let child = (self.page?, self.hash);
         if overflow::is_head(child.0) {
@@ -198,7 +204,8 @@ impl<E: Entry> Link<E> {
         }
         let page = read_indexed::<E>(pages, child)?;
         self.remember_if_leaf(&page);
-        in_indexed_page(pages, &page, sort_key, DEPTH_MAX)
+        let gained = self.updates.search(sort_key, &mut newest);
+        Some(in_indexed_page(pages, &page, sort_key, newest, DEPTH_MAX)?.behind(gained))
     }
 }
 
@@ -208,27 +215,38 @@ fn read_indexed<E: Entry>(pages: &Pages, (number, hash): (u64, u64)) -> Option<A
     pages.reader.read_indexed::<E>(name, hash)
 }
 
-fn in_indexed_page<E: Entry>(
+fn in_indexed_page<'a, E: Entry>(
     pages: &Pages,
-    page: &Page,
+    page: &'a Page,
     sort_key: &[u8],
+    mut newest: NewestLeaf<'a>,
     depth: usize,
 ) -> Option<Spot<E>> {
     let index = page.index.as_ref()?;
     index.prefetch();
-    match &index.content {
-        Content::Leaf(leaf) => Some(Spot::in_leaf(leaf, &page.bytes, sort_key)),
-        Content::Inner(inner) => {
-            let (child, steps) = inner.find(&page.bytes, sort_key)?;
-            let depth = depth.checked_sub(1)?;
-            let link = (child.page, child.hash);
-            let mut spot = if overflow::is_head(child.page) {
-                pages.seek_in_overflow(link, sort_key)?
-            } else {
-                in_indexed_page(pages, &*read_indexed::<E>(pages, link)?, sort_key, depth)?
-            };
-            spot.follow(steps, |start| &page.bytes[start..], sort_key);
-            Some(spot.behind(child.before))
-        }
-    }
+    let child = match &index.content {
+        Content::Leaf(leaf) => return Some(Spot::in_leaf(leaf, &page.bytes, sort_key)),
+        Content::Inner(inner) => inner.find(&page.bytes, sort_key)?,
+    };
+    let link = &child.link;
+    let (target, gained) = match newest.descend((!child.is_first).then_some(link.from)) {
+        // The links above count the updated leaf itself among what was gained.
+        Some(leaf) => (
+            (leaf.page, leaf.hash),
+            link.entries.wrapping_sub(leaf.new.entries),
+        ),
+        None => (
+            (link.page, link.hash),
+            newest.search(link.updates, sort_key),
+        ),
+    };
+    let spot = if overflow::is_head(target.0) {
+        pages.seek_in_overflow(target, sort_key)?
+    } else {
+        let below = read_indexed::<E>(pages, target)?;
+        in_indexed_page(pages, &below, sort_key, newest, depth.checked_sub(1)?)?
+    };
+    let mut spot = spot.behind(gained);
+    spot.follow(child.steps, |start| &page.bytes[start..], sort_key);
+    Some(spot.behind(child.before))
 }

@@ -49,6 +49,7 @@ fn filled(templates: &[&str]) -> Bench {
             whole_bytes_max: 600,
             page_bytes_max: 200,
             late_bytes_max: 400,
+            buffered_tree_bytes_max: 20_000,
         },
         ..Bench::default()
     };

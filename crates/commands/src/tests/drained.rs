@@ -42,6 +42,7 @@ const SIZES: Sizes = Sizes {
     whole_bytes_max: 2_048,
     page_bytes_max: 512,
     late_bytes_max: 1_024,
+    buffered_tree_bytes_max: 100_000,
 };
 
 /// Runs the commands of some items, each with its step, in one round.

@@ -19,6 +19,7 @@ fn cutting_early(mut trio: Trio) -> Trio {
             whole_bytes_max: 200,
             page_bytes_max: 200,
             late_bytes_max: 100,
+            buffered_tree_bytes_max: 600,
         };
     }
     trio

@@ -495,6 +495,7 @@ mod tests {
             whole_bytes_max: 100,
             page_bytes_max: 100,
             late_bytes_max: 50,
+            buffered_tree_bytes_max: usize::MAX,
         };
         db.set_trees(vote, sizes);
         let elements: Vec<String> = (0..90).map(|number| format!("element-{number}")).collect();

@@ -25,6 +25,7 @@ const SMALL_PAGES: Sizes = Sizes {
     whole_bytes_max: 400,
     page_bytes_max: 200,
     late_bytes_max: 300,
+    buffered_tree_bytes_max: 2_000,
 };
 
 type PinnedRecords = Rc<BTreeMap<Bytes, Record>>;

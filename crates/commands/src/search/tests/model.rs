@@ -155,6 +155,7 @@ fn queries_agree_with_the_documents_through_writes_expiry_and_rollbacks() {
     let random = &mut SplitMix64::new(1);
     let mut database = Database::with_small_pages();
     database.sizes.late_bytes_max = 400;
+    database.sizes.buffered_tree_bytes_max = 2_000;
     database.ask(super::CREATE);
     let mut matches = 0;
     for round in 0..400 {

@@ -34,7 +34,7 @@ impl SortedSet {
     }
 
     fn load_member(&mut self, member: &Bytes, score: f64) {
-        match (self.seek(member, None), &mut self.index) {
+        match (self.seek(member), &mut self.index) {
             ((None, Some(spot)), Index::Tree(index)) => {
                 index.put_at(spot, field(score, member));
             }

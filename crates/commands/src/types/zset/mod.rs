@@ -20,10 +20,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
-use crate::btree::{
-    Entry, GROUP_KEYS_MAX, GROUP_KEYS_MIN, MANY_ENTRIES_MIN, PageFeed, Profile, Sorter, Spot,
-    Spots, Tree, cmp_numbered,
-};
+use crate::btree::{Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Sorter, Spot, Tree, cmp_numbered};
 use crate::call::{Call, Draw, Outcome, Scan, count_of};
 use crate::fields::{self, Field};
 use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
@@ -249,29 +246,12 @@ impl SortedSet {
         }
     }
 
-    /// Searches a stored index for the members in the first of these pairs of score and member.
-    fn seek_group(&self, pairs: &[Bytes]) -> Option<Spots<Field>> {
-        let members = pairs.as_chunks::<2>().0.iter().take(GROUP_KEYS_MAX);
-        match &self.index {
-            Index::Tree(index) if members.len() >= GROUP_KEYS_MIN => index.seek_group(
-                &Vec::from_iter(members.map(|pair| Field::sort_key_of(&pair[1]))),
-            ),
-            _ => None,
-        }
-    }
-
     /// The score of a member that is about to change, and its position in a stored index.
-    /// With a group, it must be the next member of that group.
-    fn seek(
-        &mut self,
-        member: &[u8],
-        group: Option<&mut Spots<Field>>,
-    ) -> (Option<f64>, Option<Spot<Field>>) {
+    fn seek(&mut self, member: &[u8]) -> (Option<f64>, Option<Spot<Field>>) {
         let Index::Tree(index) = &self.index else {
             return (self.score(member), None);
         };
-        let spot = group.and_then(|group| group.next_in(index));
-        let spot = spot.unwrap_or_else(|| index.seek(&Field::sort_key_of(member)));
+        let spot = index.seek(&Field::sort_key_of(member));
         (spot.entry.as_ref().map(score_in), Some(spot))
     }
 
@@ -414,13 +394,8 @@ pub(crate) fn zadd(call: &mut Call<'_>) -> Outcome {
     }
     let set = call.fill::<SortedSet>(1)?;
     let (mut added, mut updated, mut latest) = (0, 0, None);
-    let mut group = None;
-    for (at, (score, pair)) in scores.into_iter().zip(words.as_chunks::<2>().0).enumerate() {
-        if at.is_multiple_of(GROUP_KEYS_MAX) {
-            group = set.seek_group(&words[2 * at..]);
-        }
-        let member = &pair[1];
-        let (old, spot) = set.seek(member, group.as_mut());
+    for (score, [_, member]) in scores.into_iter().zip(words.as_chunks::<2>().0) {
+        let (old, spot) = set.seek(member);
         let new = match (conditions.increases, old) {
             (true, Some(old)) => old + score,
             _ => score,

@@ -24,7 +24,7 @@ use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Allowance, Effects, Environment, Execution};
 use mds_types::database::client_key;
 use mds_types::slot::slot_of;
-use mds_types::{Body, Record, Version, planted};
+use mds_types::{Body, FeatureLevel, Record, Version, planted};
 
 use super::decide::Decision;
 use super::recover::Earlier;
@@ -43,7 +43,7 @@ pub(crate) use worker::script_bytes;
 pub(crate) use worker::{LongRun, LongRunDone};
 
 /// The most pages that one run reads from the cache, without its round including them.
-const LENT_PAGES_MAX: usize = 16 * 1024;
+const LENT_PAGES_MAX: usize = 32 * 1024;
 
 /// A run that reads more takes tens of milliseconds, and moves to a worker thread.
 const LENT_HERE_MAX: usize = 2 * 1024;
@@ -172,7 +172,11 @@ pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> 
             ^ cx.now.mono_ns
             ^ cx.stats.votes.rotate_left(32)
             ^ xxhash_rust::xxh3::xxh3_64(key),
-        sizes: cx.layers.collections,
+        sizes: if cx.view.level >= FeatureLevel::WRITE_THROUGH {
+            cx.layers.collections
+        } else {
+            cx.layers.collections.without_write_through()
+        },
         // With `expired` events on, every round deletes the expired keys that it finds.
         events: match is_loading(cx.view, key) {
             true => Events::NONE,

@@ -48,6 +48,7 @@ const SIZES: Sizes = Sizes {
     whole_bytes_max: 300,
     page_bytes_max: 300,
     late_bytes_max: 200,
+    buffered_tree_bytes_max: 600,
 };
 
 /// The limits of simulated nodes.

@@ -1,5 +1,7 @@
 //! Sorted trees against a model, stored and reloaded every few changes; and their write cost.
 
+mod write_through;
+
 use std::collections::BTreeMap;
 
 use mds_types::Version;
@@ -10,6 +12,25 @@ use super::*;
 use crate::btree::pages::{PageCache, PageWriter, Sizes};
 use crate::fields::Field;
 use crate::types::zset::Scored;
+
+fn writer_of<'a>(
+    key: &'a Bytes,
+    sizes: Sizes,
+    trees: &'a mut u32,
+    written: &'a mut Vec<(Bytes, Option<Bytes>)>,
+) -> PageWriter<'a> {
+    PageWriter {
+        argument_bytes: 0,
+        key,
+        sizes,
+        bytes_max: usize::MAX,
+        has_overflow: true,
+        is_load: false,
+        ballot: Version::default(),
+        trees,
+        written,
+    }
+}
 
 /// A tree with its pages.
 struct Kept<E: Entry> {
@@ -33,17 +54,8 @@ impl<E: Entry> Kept<E> {
     fn store(&mut self) {
         assert!(!self.tree.pages.reader.is_short());
         let mut written = Vec::new();
-        self.tree.pack_in_pages(&mut PageWriter {
-            argument_bytes: 0,
-            key: &Bytes::from_static(b"key"),
-            sizes: self.sizes,
-            bytes_max: usize::MAX,
-            has_overflow: true,
-            is_load: false,
-            ballot: Version::default(),
-            trees: &mut 0,
-            written: &mut written,
-        });
+        let key = Bytes::from_static(b"key");
+        (self.tree).pack_in_pages(&mut writer_of(&key, self.sizes, &mut 0, &mut written));
         for (name, page) in written {
             self.written_bytes += page.as_ref().map_or(0, Bytes::len);
             self.pages.put(&name, page.as_ref());
@@ -67,6 +79,7 @@ fn each_key_is_found_at_its_position_however_the_tree_has_grown_and_shrunk() {
             whole_bytes_max: 0,
             page_bytes_max: [300, 2_000][seed as usize % 2],
             late_bytes_max: [0, 400, 3_000][seed as usize % 3],
+            buffered_tree_bytes_max: [usize::MAX, 0, 20_000][seed as usize / 3 % 3],
         };
         let member = Bytes::from(vec![b'm'; sizes.page_bytes_max / 5]);
         let entry = |score: u64| -> Scored { (score as f64, member.clone()) };
@@ -149,11 +162,11 @@ fn each_key_is_found_among_buffered_runs_that_ascend_or_descend() {
 fn no_bytes_make_an_index_panic() {
     let mut random = SplitMix64::new(5);
     for _ in 0..20_000 {
-        let page = Vec::from_iter((0..random.below(60)).map(|_| random.below(4) as u8));
+        let page = Vec::from_iter((0..random.below(60)).map(|_| random.below(6) as u8));
         match index::Index::of::<Field>(&page).map(|index| index.content) {
             Some(index::Content::Leaf(leaf)) => drop(leaf.find::<Field>(&page, &[1])),
             Some(index::Content::Inner(inner)) => {
-                let steps = inner.find(&page, &[1]).map_or(&[][..], |(_, steps)| steps);
+                let steps = inner.find(&page, &[1]).map_or(&[][..], |child| child.steps);
                 assert!(steps.iter().all(|step| step.start as usize <= page.len()));
             }
             None => {}
