@@ -59,7 +59,7 @@ pub struct Environment {
 impl Environment {
     fn working_set(&self, database: Option<u8>, pages: &PageCache) -> WorkingSet {
         let mut db = WorkingSet::new(self.now_ms, self.value_bytes_max, self.seed);
-        db.set_trees(self.tree_name, self.sizes);
+        db.set_trees(self.tree_name, self.sizes.for_cache(pages));
         if let Some(bytes) = self.element_bytes_max {
             db.allow_large_values(bytes);
         }
@@ -187,6 +187,11 @@ impl<'a> Execution<'a> {
     /// Whether programs have used a key or a page that was not among the inputs.
     pub fn lacks_input(&self) -> bool {
         !self.db.missing().is_empty() || self.db.is_short_of_pages()
+    }
+
+    /// The pages so far that count towards the limit of the execution.
+    pub fn pages_lent(&self) -> usize {
+        self.db.pages_lent()
     }
 
     /// Runs a program and returns its reply. `None`: it needs a larger allowance, and has changed

@@ -115,6 +115,10 @@ impl PageCache {
         }
     }
 
+    pub(super) fn capacity(&self) -> usize {
+        self.pages.lock().pages.capacity() as usize
+    }
+
     pub(super) fn insert(&self, name: PageName, page: Arc<Page>) {
         self.pages.lock().pages.insert(name, page);
     }

@@ -18,7 +18,7 @@ const KEPT_BYTES: usize = 512;
 /// What a flush costs besides its pages, in bytes: a Paxos round with pages has no fast path.
 const FLUSH_BYTES: usize = 6 * 1024;
 
-pub(super) fn buffered_bytes<E: Entry>(links: &[Link<E>]) -> usize {
+fn buffered_bytes<E: Entry>(links: &[Link<E>]) -> usize {
     links.iter().map(Link::buffered_bytes).sum()
 }
 

@@ -187,7 +187,10 @@ impl Inner {
                 before,
             });
             let link = Written::read(&mut rest, kind)?;
-            let buffer_start = link.buffer.first().and_then(|byte| page.element_offset(byte));
+            let buffer_start = link
+                .buffer
+                .first()
+                .and_then(|byte| page.element_offset(byte));
             let buffer_end = buffer_start.unwrap_or(0) + link.buffer.len();
             steps.reserve(link.buffer.len() / USUAL_BYTES);
             removed_bytes.push(add_steps::<E>(link.buffer, buffer_end, &mut steps));

@@ -3,7 +3,8 @@
 //! If changes are scattered, the links of an inner node share its buffer space. With a hundred
 //! links, each flush would write a page for one or two changes. So such trees have narrow inner
 //! nodes with large buffers (a B-epsilon tree). They are deeper, but a change costs only a fraction
-//! of a page write per level. A large tree [writes through](super::write_through) instead. None of these sizes is part of the format.
+//! of a page write per level. A large tree [writes through](super::write_through) instead. None of
+//! these sizes is part of the format.
 
 use bytes::{Bytes, BytesMut};
 
@@ -73,14 +74,12 @@ impl Shape {
         let is_scattered = E::IS_SCATTERED && buffer > 0;
         if is_scattered && tree_bytes > writer.sizes.buffered_tree_bytes_max {
             // Each change rewrites a leaf. Updates are short, so many links can share a buffer.
-            let tune = super::pages::tune;
-            let own = buffer * tune("BUF", 8) / 8;
             Shape {
                 writes_through: true,
-                leaf_bytes_max: page * tune("LEAF", 4) / 8,
-                inner_bytes_max: page * tune("INNER", 2) / 8,
-                buffer: marks(own, 3 * own / 4),
-                root_buffer: marks(buffer, buffer / 2),
+                leaf_bytes_max: page / 4,
+                inner_bytes_max: page / 4,
+                buffer: marks(2 * buffer, 3 * buffer / 2),
+                root_buffer: marks(2 * buffer, buffer),
             }
         } else if is_scattered {
             Shape {
@@ -170,7 +169,8 @@ impl<E: Entry> Tree<E> {
         let writes_pages = |links: &[Link<E>]| {
             early::is_write_through_due(links)
                 || links.iter().any(|link| link.is_changed)
-                || early::buffered_bytes(links) > shape.root_buffer.high_bytes
+                || links.iter().map(Link::buffer_weight).sum::<usize>()
+                    > shape.root_buffer.high_bytes
                 || is_flush_due(links, writer)
         };
         if shape.writes_through && writes_pages(&links) {
@@ -270,7 +270,7 @@ impl Pages {
     /// page write costs the same.
     fn flush<E: Entry>(&self, links: &mut Vec<Link<E>>, marks: Watermarks) {
         self.split_beside_overflow(links);
-        let sizes = links.iter().map(Link::buffered_bytes);
+        let sizes = links.iter().map(Link::buffer_weight);
         let mut bytes: usize = sizes.clone().sum();
         if bytes > marks.high_bytes {
             for (index, late_bytes) in largest_first(sizes.enumerate().collect()) {
@@ -296,7 +296,7 @@ impl Pages {
     }
 
     /// Writes the changed pages. Their children must have been written.
-    pub(super) fn store<E: Entry>(&mut self, links: &mut [Link<E>], writer: &mut PageWriter<'_>) {
+    fn store<E: Entry>(&mut self, links: &mut [Link<E>], writer: &mut PageWriter<'_>) {
         for link in links.iter_mut().filter(|link| link.is_changed) {
             let is_large = writer.has_overflow
                 && link.bytes > writer.sizes.leaf_bytes_max()
@@ -340,6 +340,12 @@ impl Pages {
 }
 
 impl<E: Entry> Link<E> {
+    /// What it counts towards the watermarks. Updates count double, so that inner pages stay small.
+    /// Lower marks would flush all buffered changes of a tree as soon as it has become large.
+    fn buffer_weight(&self) -> usize {
+        self.buffer.bytes() + 2 * self.updates.bytes()
+    }
+
     fn may_have_shrunk(&self) -> bool {
         self.is_changed || self.is_updated_leaf
     }

@@ -90,24 +90,29 @@ impl Default for Sizes {
             whole_bytes_max: 16 * 1024,
             page_bytes_max: 4 * 1024,
             late_bytes_max: 8 * 1024,
-            buffered_tree_bytes_max: tune("T", 8 * 1024 * 1024),
+            buffered_tree_bytes_max: 6 * SMALL_CACHE_BYTES,
         }
     }
 }
 
-/// TUNE
-pub(crate) fn tune(name: &'static str, default: usize) -> usize {
-    static ALL: std::sync::LazyLock<Vec<(String, usize)>> = std::sync::LazyLock::new(|| {
-        std::env::vars().filter_map(|(k, v)| Some((k.strip_prefix("TUNE_")?.to_owned(), v.parse().ok()?))).collect()
-    });
-    ALL.iter().find(|x| x.0 == name).map_or(default, |x| x.1)
-}
+/// The page cache that [`Sizes::buffered_tree_bytes_max`] is meant for.
+const SMALL_CACHE_BYTES: usize = 16 * 1024 * 1024;
 
 /// A small hash has at most this many times the usual size of a collection in one record. By
 /// default that holds all that Redis packs, with a number or an expiry for each field.
 const SMALL_HASH_FACTOR: usize = 5;
 
 impl Sizes {
+    /// The same sizes for a node with this cache. Buffering is cheaper than writing through while
+    /// most inner pages are cached, so the limit between the two grows with the cache.
+    pub fn for_cache(self, cache: &PageCache) -> Sizes {
+        let factor = (cache.capacity() / SMALL_CACHE_BYTES).max(1);
+        Sizes {
+            buffered_tree_bytes_max: self.buffered_tree_bytes_max.saturating_mul(factor),
+            ..self
+        }
+    }
+
     /// The same sizes for a cluster in which some nodes cannot read link updates.
     pub fn without_write_through(self) -> Sizes {
         Sizes {

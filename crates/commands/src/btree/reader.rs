@@ -11,7 +11,7 @@
 //!    lent pages bounds the work of a command, however much is cached.
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ struct Pages {
     read_bytes_max: Option<usize>,
     /// A local page has changed after its root was read, so the run is in vain.
     is_overtaken: bool,
-    there: HashMap<Bytes, Option<Bytes>>,
+    there: FxHashMap<Bytes, Option<Bytes>>,
     /// The pages that were read.
     opened: FxHashMap<PageName, Arc<Page>>,
     /// The results of [`PageReader::join`].

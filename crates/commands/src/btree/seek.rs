@@ -59,12 +59,7 @@ impl<E: Entry> Spot<E> {
     }
 
     /// Adjusts the result for these buffered changes. `from` gives the bytes from an offset on.
-    fn follow<'a>(
-        &mut self,
-        steps: &[Step],
-        from: impl Fn(usize) -> &'a [u8],
-        sort_key: &[u8],
-    ) {
+    fn follow<'a>(&mut self, steps: &[Step], from: impl Fn(usize) -> &'a [u8], sort_key: &[u8]) {
         let mut steps = steps.iter();
         while let Some(step) = shift(&mut self.place, &mut steps) {
             let entry = from(step.start as usize);
@@ -210,7 +205,10 @@ impl<E: Entry> Link<E> {
 }
 
 /// None if the page is missing or damaged.
-fn read_indexed<E: Entry>(pages: &Pages, (number, hash): (u64, u64)) -> Option<Arc<Page>> {
+pub(super) fn read_indexed<E: Entry>(
+    pages: &Pages,
+    (number, hash): (u64, u64),
+) -> Option<Arc<Page>> {
     let name = pages.location.as_ref()?.name_of(number);
     pages.reader.read_indexed::<E>(name, hash)
 }

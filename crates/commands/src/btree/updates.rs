@@ -9,8 +9,8 @@
 //! update    page | entries | bytes | hash 8 | from | old entries | old bytes
 //! ```
 //!
-//! An update replaces the link to the leaf with the same `from`, or adds a link if a leaf was split.
-//! None removes a link: an emptied leaf stays until its parent is written.
+//! An update replaces the link to the leaf with the same `from`, or adds a link if a leaf was
+//! split. None removes a link: an emptied leaf stays until its parent is written.
 //!
 //! **Invariants**
 //!
@@ -248,8 +248,8 @@ impl<E: Entry> Link<E> {
     }
 }
 
-/// The update that a search has found for its leaf on its way down, unless a lower link turns out to
-/// begin after it.
+/// The update that a search has found for its leaf on its way down, unless a lower link begins
+/// after it.
 #[derive(Clone, Copy, Default)]
 pub(super) struct NewestLeaf<'a> {
     update: Option<Update<&'a [u8]>>,

@@ -17,11 +17,15 @@
 //! 2. An execution writes through at most [`PAGES_PER_CHANGE`] pages for each of its changes, and
 //!    [`EXTRA_PAGES`] more.
 
+use std::cell::OnceCell;
+use std::rc::Rc;
+
 use bytes::Bytes;
 use mds_types::planted;
 
 use super::pack::{Edges, Shape};
 use super::pages::PageWriter;
+use super::seek::read_indexed;
 use super::updates::{Extent, Update};
 use super::{Entry, LEAF_ENTRIES_MAX, Link, Node, Pages};
 
@@ -33,13 +37,8 @@ const EXTRA_PAGES: usize = 64;
 const ROUND_PAGES_MAX: usize = 1_024;
 const BATCH_PAGES_MAX: usize = 4_096;
 
-/// The leaves that the buffered changes of a link belong to.
-#[derive(Clone, Copy)]
-struct ChangedLeaves {
-    count: usize,
-    /// The levels of inner pages above them.
-    height: u8,
-}
+/// The link to a decoded leaf, with the `from` of its update.
+type ChangedLeaf<E> = (Link<E>, Edges);
 
 /// What the steps of one write-through share.
 struct Pass<'a, 'w> {
@@ -106,106 +105,102 @@ impl Pages {
         pass: &mut Pass<'_, '_>,
         edges: Edges,
     ) {
-        // More changes may all be in one leaf, which only the decoded nodes have split.
-        let leaves = (link.buffer.added_changes() <= LEAF_ENTRIES_MAX).then(|| {
-            // Only a fresh node tells its stored changes from those of the link.
+        let mut leaves = Vec::new();
+        // More changes may all be in one leaf, which only the link's own nodes have split.
+        if link.buffer.added_changes() <= LEAF_ENTRIES_MAX
+            && let Node::Inner(below) = self.fresh_child(link)
+            && let Some(height) = self.find_leaves(below, Bytes::new(), edges, &mut leaves)
+            && leaves.len() <= pass.pages_left
+            && leaves.iter().all(|(leaf, _)| !pass.needs_overflow(leaf))
+            && !self.reader.is_short()
+        {
+            pass.pages_left -= leaves.len();
+            let mut updates = Vec::with_capacity(leaves.len());
+            for leaf in leaves {
+                self.write_leaf(leaf, pass, &mut updates);
+            }
             link.node.take();
-            self.changed_leaves(link, pass.writer)
-        });
-        let leaves = leaves.flatten();
-        match leaves.filter(|leaves| leaves.height > 0 && leaves.count <= pass.pages_left) {
-            Some(leaves) if !self.reader.is_short() => {
-                let mut updates = Vec::with_capacity(leaves.count);
-                if let Some(Node::Inner(below)) = link.take_decoded() {
-                    self.write_leaves(below, Bytes::new(), pass, edges, &mut updates);
-                }
-                link.buffer.clear();
-                link.updates.add(leaves.height, updates);
-                pass.pages_left -= leaves.count;
-                self.may_have_updates = true;
-            }
-            _ => {
-                link.node_mut(self);
-                pass.pages_left -= 1;
-            }
+            link.buffer.clear();
+            link.updates.add(height, updates);
+            self.may_have_updates = true;
+        } else {
+            link.node_mut(self);
+            pass.pages_left -= 1;
         }
     }
 
-    /// Decodes the paths of a link's buffered changes. `None` if a page on them has to be written.
-    fn changed_leaves<E: Entry>(
+    /// Decodes a child anew, so that its own changes can be told from those of the link. A command
+    /// has just searched its page, which therefore does not count as lent again.
+    fn fresh_child<E: Entry>(&self, link: &Link<E>) -> Node<E> {
+        let page = (link.page).and_then(|page| read_indexed::<E>(self, (page, link.hash)));
+        let node = page.and_then(|page| Node::of_page(&page));
+        link.child_of(node.unwrap_or_default())
+    }
+
+    /// Collects the leaves that have got changes from above, and returns the levels of inner pages
+    /// above them. `None` if a page on their paths has changes of its own.
+    fn find_leaves<E: Entry>(
         &self,
-        link: &Link<E>,
-        writer: &PageWriter<'_>,
-    ) -> Option<ChangedLeaves> {
-        let mut all = ChangedLeaves {
-            count: 0,
-            height: 0,
-        };
-        let Node::Inner(below) = link.node(self) else {
-            let needs_overflow = writer.has_overflow && link.bytes > writer.sizes.leaf_bytes_max();
-            return (!needs_overflow).then_some(ChangedLeaves { count: 1, ..all });
-        };
-        for child in below {
-            if child.is_changed {
-                return None;
-            }
-            if child.buffer.added_changes() == 0 {
-                continue;
-            }
-            let has_changes = child.buffer.has_stored_changes() && !planted!(LinkUpdateOverChanges);
-            if has_changes || child.has_overflow() {
-                return None;
-            }
-            let leaves = self.changed_leaves(child, writer)?;
-            all.count += leaves.count;
-            all.height = leaves.height.checked_add(1)?;
-        }
-        Some(all)
-    }
-
-    /// Writes the [changed leaves](Pages::changed_leaves) below these links, which begin at `from`.
-    fn write_leaves<E: Entry>(
-        &mut self,
-        links: Vec<Link<E>>,
+        mut links: Vec<Link<E>>,
         from: Bytes,
-        pass: &mut Pass<'_, '_>,
         edges: Edges,
-        updates: &mut Vec<Update>,
-    ) {
+        leaves: &mut Vec<ChangedLeaf<E>>,
+    ) -> Option<u8> {
         let count = links.len();
+        let mut height = None;
+        links.first_mut()?.from = from;
         for (index, mut link) in links.into_iter().enumerate() {
             if link.buffer.added_changes() == 0 {
                 continue;
             }
+            let has_changes = link.buffer.has_stored_changes() && !planted!(LinkUpdateOverChanges);
+            if has_changes || link.has_overflow() {
+                return None;
+            }
             let edges = edges.of_child(index, count);
-            if index == 0 {
-                link.from = from.clone();
-            }
-            if let Some(Node::Inner(below)) = link.decoded_mut() {
-                self.write_leaves(std::mem::take(below), link.from, pass, edges, updates);
-                continue;
-            }
-            let mut old = link.extent_of_page();
-            let mut leaves = Vec::new();
-            link.mark_changed();
-            link.divide(pass.shape, edges, &mut leaves);
-            let first = pass.writer.written.len();
-            self.store(&mut leaves, pass.writer);
-            // Packing may read them again, to merge them with a neighbour.
-            for (name, page) in &pass.writer.written[first..] {
-                self.reader.put(name.clone(), page.clone());
-            }
-            updates.extend(leaves.into_iter().map(|leaf| Update {
-                page: leaf.page.unwrap_or_default(),
-                hash: leaf.hash,
+            let below = match self.fresh_child(&link) {
+                Node::Inner(below) => self.find_leaves(below, link.from, edges, leaves)?,
+                leaf => {
+                    link.node = OnceCell::from(Rc::new(leaf));
+                    leaves.push((link, edges));
+                    0
+                }
+            };
+            height = below.checked_add(1);
+        }
+        height
+    }
+
+    /// Writes a leaf, in parts if it has grown. It is not cached: most are not used again soon.
+    fn write_leaf<E: Entry>(
+        &mut self,
+        (mut link, edges): ChangedLeaf<E>,
+        pass: &mut Pass<'_, '_>,
+        updates: &mut Vec<Update>,
+    ) {
+        let mut old = link.extent_of_page();
+        let mut parts = Vec::with_capacity(2);
+        link.mark_changed();
+        link.divide(pass.shape, edges, &mut parts);
+        for mut part in parts {
+            self.store_and_free(&mut part, pass.writer);
+            updates.push(Update {
+                page: part.page.unwrap_or_default(),
+                hash: part.hash,
                 new: Extent {
-                    entries: leaf.entries,
-                    bytes: leaf.bytes,
+                    entries: part.entries,
+                    bytes: part.bytes,
                 },
                 old: std::mem::take(&mut old),
-                from: leaf.from,
-            }));
+                from: part.from,
+            });
         }
+    }
+}
+
+impl Pass<'_, '_> {
+    fn needs_overflow<E>(&self, leaf: &Link<E>) -> bool {
+        self.writer.has_overflow && leaf.bytes > self.writer.sizes.leaf_bytes_max()
     }
 }
 

@@ -43,7 +43,7 @@ fn ask_within(trio: &mut Trio, node: u64, op: Op, ms: u64) -> String {
     answer_within(trio, tag, ms)
 }
 
-fn change_views(trio: &mut Trio, change: impl Fn(&mut ClusterView)) {
+pub(super) fn change_views(trio: &mut Trio, change: impl Fn(&mut ClusterView)) {
     for node in trio.nodes.values_mut() {
         let mut view = ClusterView::clone(&node.core.view);
         change(&mut view);

@@ -2,9 +2,10 @@
 
 use mds_commands::{Reply, Sizes};
 use mds_exec::Program;
-use mds_types::Collection;
 use mds_types::random::SplitMix64;
+use mds_types::{Collection, FeatureLevel};
 
+use super::ability::change_views;
 use super::paxos::{STEPS_MAX, replicas, update, voting};
 use super::*;
 
@@ -19,7 +20,7 @@ fn cutting_early(mut trio: Trio) -> Trio {
             whole_bytes_max: 200,
             page_bytes_max: 200,
             late_bytes_max: 100,
-            buffered_tree_bytes_max: 600,
+            buffered_tree_bytes_max: 100,
         };
     }
     trio
@@ -73,6 +74,38 @@ fn a_long_queue_is_served_through_any_node_and_swept_when_it_is_gone() {
     assert_eq!(trio.command(any(), "DEL {queue}new"), Ok(Reply::Integer(1)));
     trio.pass_ms(1_500);
     assert_eq!(pages(&mut trio), [0, 0, 0]);
+}
+
+/// The pages on the first replica that have link updates, which release 0.6.0 cannot read.
+fn pages_with_updates(trio: &mut Trio) -> usize {
+    let reader = trio.node(1).io.store().reader();
+    let scan = |partition| reader.scan(PartitionId(partition), None, 100_000).unwrap();
+    let has_updates = |record: &Record| {
+        let first = record.value().and_then(|page| page.first());
+        record.collection() == Some(Collection::Page) && first == Some(&5)
+    };
+    (0..8).flat_map(scan).filter(has_updates).count()
+}
+
+#[test]
+fn a_large_hash_writes_through_only_from_its_feature_level() {
+    let mut trio = with_small_pages();
+    for level in [FeatureLevel::FLOOR, FeatureLevel::WRITE_THROUGH] {
+        change_views(&mut trio, |view| view.level = level);
+        for number in 0..200 {
+            let fields = (0..4).map(|part| format!(" {number}:{part} {level}"));
+            let added = trio.command(
+                number % 3 + 1,
+                &format!("HSET h{}", String::from_iter(fields)),
+            );
+            let is_new = level == FeatureLevel::FLOOR;
+            assert_eq!(added, Ok(Reply::Integer(4 * i64::from(is_new))));
+        }
+        let has_updates = pages_with_updates(&mut trio) > 0;
+        assert_eq!(has_updates, level == FeatureLevel::WRITE_THROUGH);
+        let values = vec![Reply::Bulk(level.to_string().into()); 800];
+        assert_eq!(trio.command(2, "HVALS h"), Ok(Reply::Array(values)));
+    }
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn each_key_is_found_at_its_position_however_the_tree_has_grown_and_shrunk() {
 #[test]
 fn a_change_among_ten_times_as_many_fields_writes_little_more() {
     let written_by_change = |length: usize| {
-        let mut kept = Kept::new(Tree::default(), Sizes::default());
+        let mut kept = Kept::new(Tree::default(), Sizes::default().without_write_through());
         let measured = length / 4;
         for number in 0..length + measured {
             let value = Bytes::from_static(&[b'x'; 40]);

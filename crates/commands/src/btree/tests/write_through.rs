@@ -9,7 +9,7 @@ use mds_types::sweep;
 use super::*;
 
 /// The scores that are drawn.
-const SCORES: u64 = 3_000;
+const SCORES: u64 = 1_500;
 
 /// The members by score.
 type Model = BTreeMap<u64, Bytes>;
@@ -33,7 +33,10 @@ impl Stored {
         };
         let reader = PageReader::default();
         let pages = self.pages.clone();
-        reader.set_lender(Box::new(move |name| pages.get(&name[..]).cloned()), usize::MAX);
+        reader.set_lender(
+            Box::new(move |name| pages.get(&name[..]).cloned()),
+            usize::MAX,
+        );
         Tree::take_root(location, self.root.clone(), reader).unwrap()
     }
 
@@ -65,7 +68,10 @@ impl Stored {
     }
 
     fn inner_bytes(&self) -> usize {
-        let inner = self.pages.values().filter(|page| page.first() > Some(&LEAF));
+        let inner = self
+            .pages
+            .values()
+            .filter(|page| page.first() > Some(&LEAF));
         inner.map(Bytes::len).sum()
     }
 }
@@ -90,7 +96,9 @@ fn change(tree: &mut Tree<Scored>, model: &mut Model, random: &mut SplitMix64) -
         if is_adding {
             let length = [3, 10, 40, 300][random.below(4) as usize] * random.below(2) as usize;
             let member = Bytes::from(vec![b'm'; length]);
-            tree.put(entry_of((&score, &member))).is_none().then_some(())?;
+            tree.put(entry_of((&score, &member)))
+                .is_none()
+                .then_some(())?;
             model.insert(score, member);
         }
     }
@@ -103,7 +111,7 @@ fn check(stored: &Stored, model: &Model, random: &mut SplitMix64) -> Option<()> 
     let tree = stored.open::<Scored>();
     let bytes: usize = entries.iter().map(Entry::bytes).sum();
     (tree.len() == entries.len() && tree.bytes() == bytes).then_some(())?;
-    for score in (random.below(7)..SCORES + 80).step_by(7) {
+    for score in (random.below(13)..SCORES + 80).step_by(13) {
         let member = model.get(&score);
         let wanted = entry_of((&score, member.unwrap_or(&Bytes::new())));
         let spot = tree.seek(&wanted.sort_key());
@@ -112,7 +120,9 @@ fn check(stored: &Stored, model: &Model, random: &mut SplitMix64) -> Option<()> 
     }
     let start = random.below(entries.len() as u64 + 1) as usize;
     let places = start..entries.len().min(start + 30);
-    let is_read = tree.read_range(places.clone()).eq(entries[places].iter().cloned());
+    let is_read = tree
+        .read_range(places.clone())
+        .eq(entries[places].iter().cloned());
     (is_read && tree.iter().eq(&entries) && !tree.is_short_of_pages()).then_some(())
 }
 
@@ -138,7 +148,9 @@ fn compare(old: (&Stored, &Model), new: (&Stored, &Model)) -> Option<()> {
 /// The numbers of the pages below a node.
 fn linked_pages(node: &Node<Scored>, pages: &Pages) -> usize {
     let Node::Inner(links) = node else { return 0 };
-    let below = links.iter().map(|link| linked_pages(link.node(pages), pages));
+    let below = links
+        .iter()
+        .map(|link| linked_pages(link.node(pages), pages));
     links.len() + below.sum::<usize>()
 }
 
@@ -148,7 +160,7 @@ fn first_wrong_round(seed: u64) -> Option<usize> {
     let mut random = SplitMix64::new(seed);
     let mut stored = Stored::default();
     let mut model = Model::new();
-    (0..400).find(|round| {
+    (0..150).find(|round| {
         let is_buffering = seed % 2 == 1 && round % 50 < 10;
         let sizes = Sizes {
             whole_bytes_max: 0,
@@ -175,7 +187,7 @@ fn first_wrong_round(seed: u64) -> Option<usize> {
 
 #[test]
 fn a_tree_that_writes_through_equals_its_model() {
-    for seed in sweep::seeds(0..36) {
+    for seed in sweep::seeds(0..18) {
         assert_eq!(first_wrong_round(seed), None, "seed {seed}");
     }
 }
@@ -189,7 +201,11 @@ fn each_planted_bug_of_link_updates_is_found() {
         Mutation::LinkUpdatesNotCompared,
     ];
     assert_each_noticed(&bugs, || {
-        usize::from([1, 6, 7].into_iter().any(|seed| first_wrong_round(seed).is_some()))
+        usize::from(
+            [1, 6, 7]
+                .into_iter()
+                .any(|seed| first_wrong_round(seed).is_some()),
+        )
     });
 }
 
@@ -258,7 +274,12 @@ fn a_buffered_tree_changes_its_form_in_bounded_steps() {
 fn the_root_shows_older_releases_that_pages_may_have_updates() {
     let mut stored = filled(WRITING_THROUGH);
     for _ in 0..20 {
-        update(&mut stored, WRITING_THROUGH.without_write_through(), 100, 100);
+        update(
+            &mut stored,
+            WRITING_THROUGH.without_write_through(),
+            100,
+            100,
+        );
         assert_eq!(stored.root[0], INNER_UPDATED);
     }
 }

@@ -271,6 +271,11 @@ impl Run {
             if !replies.is_empty() && (is_alone || bytes + source.bytes_read() >= RUN_BYTES) {
                 break;
             }
+            // An execution that reaches the limit is discarded, so the worker takes over before.
+            if source.is_brief && execution.pages_lent() >= BRIEF_PAGES_MAX / 2 {
+                obstacle = Some(Obstacle::NeedsWorker);
+                break;
+            }
             let is_first = self.results.is_empty() && replies.is_empty();
             let allowance = match self.allowance(source, program, is_first) {
                 Ok(allowance) => allowance,

@@ -43,12 +43,13 @@ const RECORD_HEADER_BYTES: usize = 64;
 /// The backlog of batches in the runs that have a small one.
 const SMALL_BACKLOG_BYTES: usize = 1_024;
 
-/// Lists are cut as soon as they have some elements: so votes are on their pages too.
+/// Lists are cut as soon as they have some elements: so votes are on their pages too. Sorted trees
+/// write through from about twice that size.
 const SIZES: Sizes = Sizes {
     whole_bytes_max: 300,
     page_bytes_max: 300,
     late_bytes_max: 200,
-    buffered_tree_bytes_max: 600,
+    buffered_tree_bytes_max: 60,
 };
 
 /// The limits of simulated nodes.
