@@ -251,8 +251,27 @@ fn address(view: &ClusterView, node: NodeId) -> (String, u16) {
     (host.to_owned(), port)
 }
 
+/// Moves those ranges to the front that name further nodes as replicas of a node named before.
+/// redis-py gives a node the role in which the map names it first, and scans each master. So it
+/// finds one master, and gets each key once.
+fn replicas_named_first(mut ranges: Vec<Range>) -> Vec<Range> {
+    let mut named = BTreeSet::new();
+    let mut first = Vec::new();
+    while let Some(at) = ranges.iter().position(|range| {
+        let is_named = |node: &NodeId| named.contains(node);
+        (named.is_empty() || range.nodes.first().is_some_and(is_named))
+            && !range.nodes.iter().all(is_named)
+    }) {
+        let range = ranges.remove(at);
+        named.extend(range.nodes.iter().copied());
+        first.push(range);
+    }
+    first.extend(ranges);
+    first
+}
+
 fn slots(call: &mut Call<'_>) -> Planned {
-    let ranges = ranges_now(call);
+    let ranges = replicas_named_first(ranges_now(call));
     let node = |&node: &NodeId| {
         let (host, port) = address(call.view, node);
         Reply::Array(vec![
@@ -386,4 +405,48 @@ fn info(call: &mut Call<'_>) -> Planned {
         view.topology.members.len(),
     );
     reply(Reply::verbatim(text.replace('\n', "\r\n").into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use mds_types::random::SplitMix64;
+
+    use super::*;
+
+    /// 256 ranges, each on three of so many nodes.
+    fn map_of(nodes: u64) -> Vec<Range> {
+        let mut random = SplitMix64::new(nodes);
+        let range = |slot| {
+            let mut all = Vec::from_iter((1..=nodes).map(NodeId));
+            let draw = |_| all.swap_remove(random.below(all.len() as u64) as usize);
+            Range {
+                first: slot,
+                last: slot,
+                nodes: (0..3).map(draw).collect(),
+            }
+        };
+        (0..256).map(range).collect()
+    }
+
+    fn masters_of_redis_py(map: &[Range]) -> usize {
+        let mut is_master = BTreeMap::new();
+        for (place, node) in map.iter().flat_map(|range| range.nodes.iter().enumerate()) {
+            is_master.entry(node).or_insert(place == 0);
+        }
+        is_master.values().filter(|is_master| **is_master).count()
+    }
+
+    #[test]
+    fn redis_py_finds_one_master_among_the_same_ranges() {
+        assert!(masters_of_redis_py(&map_of(12)) > 1);
+        for nodes in [3, 4, 12, 60] {
+            let mut map = replicas_named_first(map_of(nodes));
+            assert_eq!(masters_of_redis_py(&map), 1, "{nodes} nodes");
+            assert!(nodes > 3 || map.is_sorted_by_key(|range| range.first));
+            map.sort_by_key(|range| range.first);
+            assert_eq!(hash_of(&map), hash_of(&map_of(nodes)));
+        }
+    }
 }
