@@ -432,6 +432,19 @@ fn a_second_node_on_a_host_is_not_taken_for_a_lost_disk() {
 }
 
 #[test]
+fn the_advice_says_why_a_new_node_does_not_join_while_a_member_is_down() {
+    let says_so = |new: MemberInfo| {
+        let mut scene = Scene::three().down(&[3]);
+        scene.add(4, new, MemberStage::Waiting);
+        let todo = scene.health().findings.remove(0).todo;
+        todo.iter()
+            .any(|step| step.text.contains("not on the ring yet"))
+    };
+    assert!(says_so(info(4)));
+    assert!(!says_so(info(3)));
+}
+
+#[test]
 fn too_few_replicas_for_the_nodes_are_not_well() {
     assert_eq!(
         Scene::new(3, (1, 1, 1)).summary(),

@@ -85,12 +85,30 @@ pub(super) fn missing_replicas(cluster: &Cluster, restarts: &[Restart]) -> Optio
     } else {
         draft.advise(format!("Follow the advice for {} below.", names(&refusing)))
     };
+    let draft = postponed_joins(cluster, draft, &down);
     let needed = needed(cluster, restarts);
     Some(match needed.len() {
         0 => draft,
         count if count + down.len() >= holders => draft.advise("Until then, stop no other node."),
         _ => draft.advise(format!("Until then, do not stop {}.", any_of(&needed))),
     })
+}
+
+/// Adds why new nodes stay outside the ring, other than the successors of the nodes that are down.
+fn postponed_joins(cluster: &Cluster, draft: Draft, down: &[&Node]) -> Draft {
+    let successors = Vec::from_iter(down.iter().filter_map(|node| successor(cluster, node)));
+    let waiting = cluster.those(|node| {
+        node.stage == Some(MemberStage::Waiting)
+            && !node.is_down()
+            && !successors.contains(&node.id)
+    });
+    if waiting.is_empty() || down.is_empty() {
+        return draft;
+    }
+    draft.advise(format!(
+        "{} not on the ring yet. While a member is down, a new node can join only to replace it.",
+        subject(&waiting, "is", "are")
+    ))
 }
 
 /// Whether counting replicas tells the whole truth about the nodes that are not down.
