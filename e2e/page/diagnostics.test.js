@@ -114,7 +114,7 @@ test('a plan shows the shares and its command, and goes when the form is edited'
   await says(
     page,
     '.report .command',
-    /^mydatastore plan --leave node-3 --n 2 --r 2 --w 2 --apply \d+ --wait/,
+    /^mydatastore plan --leave node-3 --n 2 --r 2 --w 2 --apply \d+\.[\da-f]{6} --wait/,
   )
   await fits(page, 'plan')
   await close()

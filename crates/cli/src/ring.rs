@@ -79,9 +79,9 @@ pub struct PlanArgs {
     /// Write quorum (W) [default: unchanged, or a majority with --n]
     #[arg(long, value_name = "W")]
     w: Option<QuorumValue>,
-    /// Make the change, if the ring still has the version that the plan has shown
-    #[arg(long, value_name = "VERSION")]
-    apply: Option<u64>,
+    /// Make the change, if it is still the one whose plan has printed this value
+    #[arg(long, value_name = "PLAN", value_parser = shown_plan)]
+    apply: Option<ShownPlan>,
     /// Proceed even if a removed node appears to be alive, or data may be lost
     #[arg(long)]
     force: bool,
@@ -251,6 +251,22 @@ fn weight_of(text: &str) -> Result<(String, u32), String> {
     Ok((node.to_owned(), weight))
 }
 
+/// What a plan has shown.
+#[derive(Clone, Debug)]
+struct ShownPlan {
+    ring_version: u64,
+    digest: Option<String>,
+}
+
+fn shown_plan(text: &str) -> Result<ShownPlan, String> {
+    let mut parts = text.splitn(2, '.');
+    let version = parts.next().and_then(|version| version.parse().ok());
+    Ok(ShownPlan {
+        ring_version: version.ok_or("expected what the plan has printed, such as 7.3fa2c9")?,
+        digest: parts.next().map(str::to_owned),
+    })
+}
+
 /// Runs `plan`.
 pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
     let client = args.ask.node.client()?;
@@ -263,7 +279,8 @@ pub fn plan(args: &PlanArgs) -> Result<(), Failure> {
         n: args.n.clone(),
         r: args.r,
         w: args.w,
-        ring_version: args.apply,
+        ring_version: args.apply.as_ref().map(|shown| shown.ring_version),
+        digest: args.apply.as_ref().and_then(|shown| shown.digest.clone()),
         force: args.force,
         allow_inconsistent: args.allow_inconsistent,
         ..asking("change")

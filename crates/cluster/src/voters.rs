@@ -46,10 +46,23 @@ pub fn majority_region<'a>(regions: &'a Regions, of_members: &[&str]) -> Option<
     (is_one_of_two && members_there >= 2).then_some(primary)
 }
 
-/// [`voters_wanted`], or fewer if the [`majority_region`] has too few members to outvote the other.
+/// Whether so many voters can be spread over these members without a majority in one zone.
+fn survives_any_zone(members: &[Site<'_>], voters: usize) -> bool {
+    let count = |site: &Site<'_>| members.iter().filter(|other| *other == site).count();
+    let zones = BTreeSet::from_iter(members).into_iter();
+    zones.map(|site| count(site).min(voters / 2)).sum::<usize>() >= voters
+}
+
+/// [`voters_wanted`], or fewer if the [`majority_region`] has too few members to outvote the other,
+/// or if only fewer survive the loss of any zone of a single region.
 pub(crate) fn voters_among(regions: &Regions, members: &[Site<'_>]) -> usize {
     let of_members = Vec::from_iter(members.iter().map(|site| site.0));
     let wanted = voters_wanted(members.len());
+    if BTreeSet::from_iter(&of_members).len() == 1 {
+        let mut counts = (1..=wanted).rev().step_by(2);
+        let surviving = counts.find(|voters| survives_any_zone(members, *voters));
+        return surviving.unwrap_or(wanted);
+    }
     majority_region(regions, &of_members).map_or(wanted, |primary| {
         let members_there = of_members.iter().filter(|name| **name == primary).count();
         wanted.min(2 * members_there - 1)
@@ -164,6 +177,21 @@ mod tests {
     fn voters_are_odd_and_at_most_five() {
         let wanted: Vec<usize> = (0..9).map(voters_wanted).collect();
         assert_eq!(wanted, [0, 1, 1, 3, 3, 5, 5, 5, 5]);
+    }
+
+    #[test]
+    fn there_are_three_voters_if_five_would_give_one_zone_the_majority() {
+        let among = |zones: &str| {
+            let sites = Vec::from_iter(zones.split(' ').map(|zone| ("", zone)));
+            voters_among(&Regions::NONE, &sites)
+        };
+        assert_eq!(among("a a a b c"), 3);
+        assert_eq!(among("a a a a a a b c"), 3);
+        assert_eq!(among("a a a b b c"), 5);
+        assert_eq!(among("a a a b c d"), 5);
+        assert_eq!(among("a a a b b"), 5);
+        assert_eq!(among("a a a a a"), 5);
+        assert_eq!(among("a b"), 1);
     }
 
     #[test]

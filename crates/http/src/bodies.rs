@@ -421,6 +421,9 @@ pub struct RingChangeBody {
     /// `change`: it is refused unless the ring has this version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ring_version: Option<u64>,
+    /// `change`: it is refused unless its plan has this digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
     /// Even if the data seems not to fit on the disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_full_disks: bool,

@@ -6,10 +6,11 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
-use mds_cluster::AdminRequest;
 use mds_cluster::state::PlannedChange;
+use mds_cluster::{AdminRequest, ClusterView};
 use mds_health::plan::{Plan, RefusalKind};
 use mds_runtime::NodeHandle;
+use mds_types::Rings;
 
 use super::bodies::RingChangeBody;
 use super::reply::{self, Handled, Refusal, bad_request};
@@ -22,7 +23,7 @@ pub(super) async fn show(State(app): Shared, body: Body) -> Handled {
     let asked = ring_request::read(body).await?;
     let planned = ring_request::change_of(&app.database.view(), &asked)?.planned();
     let planned = planned.ok_or_else(|| bad_request(format!("`{}` has no plan", asked.action)))?;
-    let plan = make(&app, planned, &asked).await;
+    let plan = make(&app, app.database.view(), planned, &asked).await;
     Ok(reply::ok(
         &plan.map_err(|why| Refusal::new(StatusCode::CONFLICT, why))?,
     ))
@@ -35,7 +36,17 @@ pub(super) async fn check(
     planned: PlannedChange,
     asked: &RingChangeBody,
 ) -> Result<(), Refusal> {
-    match make(app, planned, asked).await {
+    match make(app, view_after_present_change(app), planned, asked).await {
+        Ok(plan)
+            if asked
+                .digest
+                .as_ref()
+                .is_some_and(|shown| *shown != plan.digest) =>
+        {
+            let message = "the ring was not changed. The plan has shown other nodes, zones or \
+                weights than this change would lead to: make the plan again";
+            Err(Refusal::new(StatusCode::CONFLICT, message))
+        }
         Ok(plan) if !plan.refusals.is_empty() => {
             let message = format!("the ring was not changed. {}", reasons(&plan));
             Err(Refusal::new(StatusCode::CONFLICT, message))
@@ -51,7 +62,14 @@ pub async fn approve_due_changes(app: Arc<App>, mut node: NodeHandle) {
     loop {
         let due = node.view().due_change.clone();
         if let Some(change) = &due {
-            let plan = make(&app, change.clone().into(), &RingChangeBody::default()).await;
+            let view = view_after_present_change(&app);
+            let plan = make(
+                &app,
+                view,
+                change.clone().into(),
+                &RingChangeBody::default(),
+            )
+            .await;
             match plan {
                 Ok(plan) if !plan.refusals.is_empty() => {
                     if logged.replace(change.clone()) != due {
@@ -77,6 +95,19 @@ pub async fn approve_due_changes(app: Arc<App>, mut node: NodeHandle) {
     }
 }
 
+/// A change waits for the one in progress, so it is planned on the ring that this one leads to.
+fn view_after_present_change(app: &App) -> Arc<ClusterView> {
+    let mut view = ClusterView::clone(&app.database.view());
+    let ring = ring_request::latest_ring(&view).clone();
+    view.topology = ring.topology.clone();
+    view.config = view.config.and(Some(ring.config.clone()));
+    view.rings = Arc::new(Rings {
+        current: ring,
+        ..Rings::default()
+    });
+    Arc::new(view)
+}
+
 fn reasons(plan: &Plan) -> String {
     let texts = plan.refusals.iter().map(|refusal| refusal.text.as_str());
     Vec::from_iter(texts).join(" ")
@@ -85,6 +116,7 @@ fn reasons(plan: &Plan) -> String {
 /// The plan, without the refusals that the request overrules.
 async fn make(
     app: &Arc<App>,
+    view: Arc<ClusterView>,
     planned: PlannedChange,
     asked: &RingChangeBody,
 ) -> Result<Plan, String> {
@@ -92,7 +124,6 @@ async fn make(
     let rate = fields.find(|field| field.name == "copy_bytes_per_s");
     let rate = rate.and_then(|field| mds_units::bytes(&field.value).ok());
     let usage = diagnostics::usage(app, rate.unwrap_or(u64::MAX)).await;
-    let view = app.database.view();
     // The placement of a large ring takes too long for a thread that serves requests.
     let planning =
         tokio::task::spawn_blocking(move || mds_health::plan::plan(&view, &planned, &usage));

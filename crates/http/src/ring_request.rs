@@ -44,7 +44,7 @@ pub(super) fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<Ri
 }
 
 /// The ring that a new change starts from, because it waits for the one in progress.
-fn latest_ring(view: &ClusterView) -> &Ring {
+pub(super) fn latest_ring(view: &ClusterView) -> &Ring {
     view.rings.next.as_ref().unwrap_or(&view.rings.current)
 }
 
@@ -197,6 +197,7 @@ fn check_fields(asked: &RingChangeBody) -> Result<(), String> {
         ("join, leave and remove", has_lists && !is_general),
         ("rezone", asked.rezone && !is_general),
         ("ring_version", asked.ring_version.is_some() && !is_general),
+        ("digest", asked.digest.is_some() && !is_general),
         (
             "weights",
             !asked.weights.is_empty() && !matches!(action, "reweigh" | "change"),

@@ -57,14 +57,23 @@ pub(super) async fn ask(State(app): Shared, body: Body) -> Handled {
         check_databases(&app, &view, lost).await?;
     }
 
+    let late = "the request timed out: repeat it with the same request id";
     if let Some(planned) = planned.filter(|_| !is_repeated) {
         if !asked.force {
             check_others_lost(&view, &change)?;
         }
+        let lost = mds_health::plan::lost_with_their_zone(&view, &planned.change);
         plan::check(&app, planned, &asked).await?;
+        for node in lost {
+            let removal = RingRequest::Remove {
+                node,
+                forced: false,
+            };
+            let removed = app.database.change_ring(change_id, removal);
+            admin::within(ASK_TIMEOUT, removed, late).await?;
+        }
     }
     let changed = app.database.change_ring(change_id, change);
-    let late = "the request timed out: repeat it with the same request id";
     let transition = admin::within(ASK_TIMEOUT, changed, late).await?;
     let document = self::body(&app, &app.database.view(), &transition);
     Ok(reply::ok(&document))

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 pub struct Plan {
     /// The version of the ring that it starts from.
     pub ring_version: u64,
-    /// The command that applies it, unless the ring has changed.
+    /// Identifies the zones and weights that it leads to.
+    pub digest: String,
+    /// The command that applies it, unless the ring or one of those has changed.
     pub command: String,
     /// The members of either ring, ordered by zone and name.
     pub nodes: Vec<NodePlan>,

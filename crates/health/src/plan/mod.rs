@@ -11,12 +11,13 @@
 mod document;
 mod refusals;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mds_cluster::ClusterView;
-use mds_cluster::state::PlannedChange;
+use mds_cluster::state::{PlannedChange, RingChange};
 use mds_dynamo::anti_entropy::copy_target;
 use mds_types::{NodeId, Ring, RingStage, Rings, TopologyMember};
+use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::document::{NodePlan, Plan, Refusal, RefusalKind, Share, ZonePlan};
 use crate::cluster::Cluster;
@@ -62,6 +63,35 @@ pub fn plan(view: &ClusterView, planned: &PlannedChange, usage: &Usage) -> Resul
     }
     let outcome = planner.outcome(planned)?;
     Ok(planner.document(planned, &outcome))
+}
+
+/// The members outside the ring that are down, in the zones whose ring members a change removes
+/// completely. They store nothing, but the change would wait for them, so they are removed first.
+pub fn lost_with_their_zone(view: &ClusterView, change: &RingChange) -> BTreeSet<NodeId> {
+    let zone = |node: &NodeId| view.info(*node).map(|info| (&info.region, &info.zone));
+    let on_ring = view.topology.members.iter().map(|member| member.node);
+    let (removed, kept): (Vec<_>, Vec<_>) =
+        on_ring.partition(|node| change.remove_dead.contains(node));
+    let has_zone = |nodes: &[NodeId], node| nodes.iter().any(|other| zone(other) == zone(node));
+    let is_lost = |node: &&NodeId| {
+        view.topology.member(**node).is_none()
+            && !view.is_alive(**node)
+            && !change.join.contains(node)
+            && has_zone(&removed, node)
+            && !has_zone(&kept, node)
+    };
+    view.members.keys().filter(is_lost).copied().collect()
+}
+
+/// Six hexadecimal digits for the zones and weights of a plan. The ring's version does not cover
+/// those that come from the settings of a node.
+fn digest_of(nodes: &[NodePlan]) -> String {
+    let line = |node: &NodePlan| {
+        let weight = node.weight.unwrap_or(0);
+        format!("{} {} {weight}\n", node.id, node.zone)
+    };
+    let lines = String::from_iter(BTreeSet::from_iter(nodes.iter().map(line)));
+    format!("{:06x}", xxh3_64(lines.as_bytes()) >> 40)
 }
 
 struct Planner<'a> {
@@ -216,14 +246,20 @@ impl Planner<'_> {
             name,
             ..zone
         });
-        let is_awaited =
-            |node: &NodeId| !view.is_alive(*node) && !planned.change.remove_dead.contains(node);
+        let mut removed = lost_with_their_zone(view, &planned.change);
+        removed.extend(&planned.change.remove_dead);
+        let is_awaited = |node: &NodeId| !view.is_alive(*node) && !removed.contains(node);
+        let digest = digest_of(&nodes);
         let awaited = view.members.keys().copied().filter(is_awaited);
         let version = view.topology.version;
         let measured = self.usage.partition_bytes.len() as u32;
         Plan {
             ring_version: version.0,
-            command: format!("{} --apply {version} --wait", self.command(planned)),
+            command: format!(
+                "{} --apply {version}.{digest} --wait",
+                self.command(planned)
+            ),
+            digest,
             zones: zones.collect(),
             copied,
             copy_seconds: most_bytes

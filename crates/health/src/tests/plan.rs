@@ -93,7 +93,10 @@ fn a_plan_says_how_long_it_takes_and_what_its_result_survives() {
     let grown = roomy_plan(&scene("aab", "c"), &change(&[4], &[]));
     assert_eq!(
         grown.command,
-        "mydatastore plan --join node-4 --apply 1 --wait"
+        format!(
+            "mydatastore plan --join node-4 --apply 1.{} --wait",
+            grown.digest
+        )
     );
     assert_eq!((grown.copied.partitions, grown.copy_seconds), (256, 256));
     assert!(grown.survives_any_node && grown.refusals.is_empty());
@@ -177,4 +180,28 @@ fn a_copy_that_has_paused_for_lack_of_space_is_reported() {
         scene.health().summary,
         "the ring change does not fit on node-2; run `mydatastore transition abort`"
     );
+}
+
+#[test]
+fn a_member_outside_the_ring_is_lost_only_with_its_whole_zone() {
+    let mut scene = super::zones::zoned("aabbcc", "aabbcc");
+    for (number, zone) in [(7, "c"), (8, "c"), (9, "b")] {
+        let info = MemberInfo {
+            zone: zone.to_owned(),
+            ..info(number)
+        };
+        scene.add(number, info, MemberStage::Waiting);
+    }
+    for number in [5, 6, 7, 9] {
+        scene.view.peers.get_mut(&NodeId(number)).unwrap().alive = false;
+    }
+    let lost_with = |removed: &[u64]| {
+        let change = mds_cluster::state::RingChange {
+            remove_dead: removed.iter().copied().map(NodeId).collect(),
+            ..Default::default()
+        };
+        Vec::from_iter(crate::plan::lost_with_their_zone(&scene.view, &change))
+    };
+    assert_eq!(lost_with(&[5, 6]), [NodeId(7)]);
+    assert_eq!(lost_with(&[5]), []);
 }

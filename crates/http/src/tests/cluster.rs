@@ -403,7 +403,7 @@ fn a_change_is_planned_by_zone_and_refused_if_its_plan_is() {
     view.members.insert(NodeId(4), spare);
     view.peers.insert(NodeId(4), peer);
     let version = view.topology.version.0;
-    served.database.set_view(view);
+    served.database.set_view(view.clone());
     let post = |path, body: &Value| served.call("POST", path, &[], body.to_string().as_bytes());
     let mut body = json!({"action": "change", "join": ["zone:new"], "request": "1"});
     let plan = post("/v1/plan", &body).json();
@@ -415,9 +415,32 @@ fn a_change_is_planned_by_zone_and_refused_if_its_plan_is() {
     assert_eq!(served.database.ring_asked(), []);
 
     body["allow_uneven"] = true.into();
-    let command = format!("mydatastore plan --join spare --apply {version} --wait --allow-uneven");
+    let digest = plan["digest"].as_str().unwrap();
+    let command =
+        format!("mydatastore plan --join spare --apply {version}.{digest} --wait --allow-uneven");
     assert_eq!(post("/v1/plan", &body).json()["command"], command);
+    body["digest"] = digest.into();
     assert_eq!(post("/v1/transition", &body).status, 200);
+
+    // The node has restarted with another weight.
+    let mut reweighed = view.clone();
+    reweighed.members.get_mut(&NodeId(4)).unwrap().info.weight = 150;
+    served.database.set_view(reweighed);
+    let refused = post("/v1/transition", &body);
+    assert!(refused.json().to_string().contains("make the plan again"));
+    served.database.set_view(view.clone());
+
+    // A change that has to wait for another one is checked too.
+    let mut changing = view.clone();
+    let rings = std::sync::Arc::make_mut(&mut changing.rings);
+    rings.stage = mds_types::RingStage::Stream;
+    rings.next = Some(rings.current.clone());
+    served.database.set_view(changing);
+    let queued = json!({"action": "join", "nodes": ["spare"], "request": "2"});
+    assert_eq!(post("/v1/transition", &queued).status, 409);
+    assert_eq!(served.database.ring_asked().len(), 1);
+    served.database.set_view(view);
+
     body["ring_version"] = (version + 1).into();
     assert_eq!(post("/v1/plan", &body).status, 409);
     body["join"] = json!(["zone:nwe"]);

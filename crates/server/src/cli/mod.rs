@@ -207,7 +207,7 @@ Examples:
   mydatastore plan --join node-4 node-5 --weight node-1=50
   mydatastore plan --leave node-2 --join node-6      replace a running node
   mydatastore plan --remove zone:c --join zone:d     replace a lost zone
-  mydatastore plan --leave zone:b --apply 7 --wait   drain a zone, if the ring has version 7")]
+  mydatastore plan --leave zone:b --apply 7.3fa2c9 --wait   drain a zone, as its plan has shown")]
     Plan(ring::PlanArgs),
     /// Decommission nodes: move their data to other nodes and take them off the ring
     #[command(after_help = "\
