@@ -320,15 +320,23 @@ fn nodes_in(view: &ClusterView, zone: &str, stage: MemberStage) -> Result<Vec<No
     })
 }
 
-/// The new weights. That of a node overrules that of its zone.
+/// The new weights. That of a zone is also for its joiners, and that of a node overrules it.
 fn weights_of(view: &ClusterView, asked: &RingChangeBody) -> Result<BTreeMap<NodeId, u32>, String> {
     let (zones, nodes): (Vec<_>, Vec<_>) = asked
         .weights
         .iter()
         .partition(|(text, _)| text.starts_with(ZONE_PREFIX));
+    let joiners = nodes_of(view, &asked.join, MemberStage::Waiting)?;
     let mut weights = BTreeMap::new();
     for (text, weight) in zones.into_iter().chain(nodes) {
-        let nodes = nodes_of(view, std::slice::from_ref(text), MemberStage::Active)?;
+        let texts = std::slice::from_ref(text);
+        let mut nodes = nodes_of(view, texts, MemberStage::Waiting).unwrap_or_default();
+        nodes.retain(|node| joiners.contains(node));
+        match nodes_of(view, texts, MemberStage::Active) {
+            Ok(active) => nodes.extend(active),
+            Err(why) if nodes.is_empty() => return Err(why),
+            Err(_) => {}
+        }
         weights.extend(nodes.into_iter().map(|node| (node, *weight)));
     }
     Ok(weights)

@@ -7,6 +7,7 @@
 //! is under way; `GET` says how far it is, as far as the asked node knows.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -32,6 +33,22 @@ pub(super) async fn status(State(app): Shared) -> Response {
 pub(super) async fn ask(State(app): Shared, body: Body) -> Handled {
     let asked = ring_request::read(body).await?;
     let view = app.database.view();
+    let waits = view.rings.next.is_some() && !matches!(&*asked.action, "abort" | "exclude");
+    let mut handled = begin(app, view, asked).await;
+    // The cause may be that the same command, interrupted, has begun that change.
+    if let Err(refusal) = &mut handled
+        && waits
+        && matches!(
+            refusal.status,
+            StatusCode::BAD_REQUEST | StatusCode::CONFLICT
+        )
+    {
+        refusal.body.error += " (a ring change is in progress: `mydatastore transition` shows it)";
+    }
+    handled
+}
+
+async fn begin(app: Arc<App>, view: Arc<ClusterView>, asked: RingChangeBody) -> Handled {
     let mut requests = view.transition.requests.iter();
     let given = asked.request.as_ref().and_then(|text| text.parse().ok());
     let is_repeated = requests.any(|(known, _)| Some(*known) == given);

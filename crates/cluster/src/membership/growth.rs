@@ -146,6 +146,10 @@ fn waits_for_namesake(facts: &Facts<'_>, open: &Transition) -> bool {
 
 /// Lets the waiting members join, and removes as many gone ones as the cluster allows.
 fn begin(facts: &Facts<'_>) -> Step {
+    // A joiner takes over the partitions of a gone member only if both are in one change.
+    if !facts.joiners_settled {
+        return Step::Idle;
+    }
     let is_on_ring = |node: &&NodeId| facts.state.topology.member(**node).is_some();
     let mut change = RingChange {
         join: joiners(facts),
@@ -174,10 +178,7 @@ fn begin(facts: &Facts<'_>) -> Step {
 fn joiners(facts: &Facts<'_>) -> BTreeSet<NodeId> {
     let state = facts.state;
     let waiting = state.members.iter().filter(|(node, member)| {
-        facts.joiners_settled
-            && facts.is_waiting(**node)
-            && member.boot > 0
-            && facts.is_alive(**node)
+        facts.is_waiting(**node) && member.boot > 0 && facts.is_alive(**node)
     });
     let mut joiners = BTreeSet::from_iter(waiting.map(|(node, _)| *node));
     let on_ring = state.topology.members.iter().map(|member| member.node);

@@ -72,7 +72,8 @@ pub fn lost_with_their_zone(view: &ClusterView, change: &RingChange) -> BTreeSet
     let on_ring = view.topology.members.iter().map(|member| member.node);
     let (removed, kept): (Vec<_>, Vec<_>) =
         on_ring.partition(|node| change.remove_dead.contains(node));
-    let has_zone = |nodes: &[NodeId], node| nodes.iter().any(|other| zone(other) == zone(node));
+    let has_zone =
+        |nodes: &[NodeId], node: &NodeId| nodes.iter().any(|other| zone(other) == zone(node));
     let is_lost = |node: &&NodeId| {
         view.topology.member(**node).is_none()
             && !view.is_alive(**node)

@@ -437,10 +437,20 @@ fn a_change_is_planned_by_zone_and_refused_if_its_plan_is() {
     rings.next = Some(rings.current.clone());
     served.database.set_view(changing);
     let queued = json!({"action": "join", "nodes": ["spare"], "request": "2"});
-    assert_eq!(post("/v1/transition", &queued).status, 409);
+    let refused = post("/v1/transition", &queued).json().to_string();
+    assert!(refused.contains("--allow-uneven") && refused.contains("in progress"));
     assert_eq!(served.database.ring_asked().len(), 1);
     served.database.set_view(view);
 
+    let halved = json!({"action": "change", "join": ["zone:new"], "weights": {"zone:new": 50}});
+    let nodes = post("/v1/plan", &halved).json()["nodes"].clone();
+    assert!(
+        nodes
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|node| node["weight"] == 50)
+    );
     body["ring_version"] = (version + 1).into();
     assert_eq!(post("/v1/plan", &body).status, 409);
     body["join"] = json!(["zone:nwe"]);

@@ -19,6 +19,7 @@ struct World {
     mode: RingMode,
     long_dead: BTreeSet<NodeId>,
     unheard: BTreeSet<NodeId>,
+    joiners_settled: bool,
     known_to_all: FeatureLevel,
 }
 
@@ -61,6 +62,7 @@ fn world_with(members: u64, voters: u64, config: ClusterConfig) -> World {
         mode: RingMode::Operator,
         long_dead: BTreeSet::new(),
         unheard: BTreeSet::new(),
+        joiners_settled: true,
         known_to_all: FeatureLevel(0),
     }
 }
@@ -93,7 +95,7 @@ fn decide(world: &World, auto_add_members: bool) -> Option<LeaderTask> {
         long_dead: &world.long_dead,
         unheard: &world.unheard,
         looks_after_ring: true,
-        joiners_settled: true,
+        joiners_settled: world.joiners_settled,
         request: RequestId(5),
         known_to_all: world.known_to_all,
     })
@@ -329,6 +331,8 @@ fn a_wiped_node_takes_the_place_of_its_former_self_in_one_change() {
     assert_eq!(begins(&world), (join, nodes([])), "3 may only have moved");
     world.long_dead = nodes([3]);
     assert_eq!(begins(&world), (nodes([4, 5]), nodes([3])));
+    world.joiners_settled = false;
+    assert_eq!(decide(&world, false), None, "3 is not removed alone");
 }
 
 #[test]
