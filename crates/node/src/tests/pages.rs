@@ -3,7 +3,7 @@
 use mds_commands::{Reply, Sizes};
 use mds_exec::Program;
 use mds_types::random::SplitMix64;
-use mds_types::{Collection, FeatureLevel};
+use mds_types::{Collection, FeatureLevel, Record};
 
 use super::ability::change_views;
 use super::paxos::{STEPS_MAX, replicas, update, voting};
