@@ -54,13 +54,14 @@ fn survives_any_zone(members: &[Site<'_>], voters: usize) -> bool {
 }
 
 /// [`voters_wanted`], or fewer if the [`majority_region`] has too few members to outvote the other,
-/// or if only fewer survive the loss of any zone of a single region.
-pub(crate) fn voters_among(regions: &Regions, members: &[Site<'_>]) -> usize {
+/// or if only fewer survive the loss of any zone of a single region. Only the members `on_ring`
+/// count for fewer, because the others may be switched off.
+pub(crate) fn voters_among(regions: &Regions, members: &[Site<'_>], on_ring: &[Site<'_>]) -> usize {
     let of_members = Vec::from_iter(members.iter().map(|site| site.0));
     let wanted = voters_wanted(members.len());
-    if BTreeSet::from_iter(&of_members).len() == 1 {
+    if BTreeSet::from_iter(&of_members).len() == 1 && !survives_any_zone(members, wanted) {
         let mut counts = (1..=wanted).rev().step_by(2);
-        let surviving = counts.find(|voters| survives_any_zone(members, *voters));
+        let surviving = counts.find(|voters| survives_any_zone(on_ring, *voters));
         return surviving.unwrap_or(wanted);
     }
     majority_region(regions, &of_members).map_or(wanted, |primary| {
@@ -166,7 +167,12 @@ pub(crate) fn first_voters(
     members: &[(NodeId, Site<'_>)],
 ) -> Vec<NodeId> {
     let sites = Vec::from_iter(members.iter().map(|(_, site)| *site));
-    voters_with(regions, founder, members, voters_among(regions, &sites))
+    voters_with(
+        regions,
+        founder,
+        members,
+        voters_among(regions, &sites, &sites),
+    )
 }
 
 #[cfg(test)]
@@ -183,7 +189,8 @@ mod tests {
     fn there_are_three_voters_if_five_would_give_one_zone_the_majority() {
         let among = |zones: &str| {
             let sites = Vec::from_iter(zones.split(' ').map(|zone| ("", zone)));
-            voters_among(&Regions::NONE, &sites)
+            let on_ring = zones.split(' ').take_while(|zone| !zone.starts_with('+'));
+            voters_among(&Regions::NONE, &sites, &sites[..on_ring.count()])
         };
         assert_eq!(among("a a a b c"), 3);
         assert_eq!(among("a a a a a a b c"), 3);
@@ -192,6 +199,9 @@ mod tests {
         assert_eq!(among("a a a b b"), 5);
         assert_eq!(among("a a a a a"), 5);
         assert_eq!(among("a b"), 1);
+        // Those with a plus are not on the ring.
+        assert_eq!(among("a a a a a +b +c"), 5);
+        assert_eq!(among("a a a b c +d"), 5);
     }
 
     #[test]

@@ -265,7 +265,9 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
         member.map_or(("", ""), |member| site_on(&rings, *node, &member.info))
     };
     let staying = Vec::from_iter(state.members.keys().filter(|node| stays(node)).map(zone));
-    let wanted = voters_among(regions, &staying);
+    let on_ring = state.topology.members.iter().map(|member| &member.node);
+    let on_ring = Vec::from_iter(on_ring.filter(|node| stays(node)).map(zone));
+    let wanted = voters_among(regions, &staying, &on_ring);
     let is_available = |node: &&NodeId| stays(node) && situation.is_alive(**node);
     let available = situation.learners.iter().filter(is_available);
     let (candidates, catching_up): (Vec<_>, Vec<_>) = available
