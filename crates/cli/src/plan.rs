@@ -76,6 +76,12 @@ fn print(plan: &Plan) -> Result<(), Failure> {
             plan.waits_for.join(", ")
         ))?;
     }
+    if !plan.also_removes.is_empty() {
+        output::line(format!(
+            "removes  the other members of the lost zone too: {}",
+            plan.also_removes.join(", ")
+        ))?;
+    }
     if plan.refusals.is_empty() {
         output::line(format!(
             "Nothing was changed. To apply it, run this with the same login:\n  {}",

@@ -16,6 +16,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use mds_cluster::state::WaitsFor;
 use mds_cluster::{ClusterView, MemberStage, RequestFate, RingRequest, TransitionView};
+use mds_health::plan::lost_with_their_zone;
 use mds_types::{NodeId, RequestId};
 
 use super::bodies::{BlockerBody, NamedNodeBody, RequestBody, RingChangeBody, TransitionBody};
@@ -74,24 +75,25 @@ async fn begin(app: Arc<App>, view: Arc<ClusterView>, asked: RingChangeBody) -> 
         check_databases(&app, &view, lost).await?;
     }
 
-    let late = "the request timed out: repeat it with the same request id";
+    let lost = (planned.as_ref()).map(|planned| lost_with_their_zone(&view, &planned.change));
     if let Some(planned) = planned.filter(|_| !is_repeated) {
         if !asked.force {
             check_others_lost(&view, &change)?;
         }
-        let lost = mds_health::plan::lost_with_their_zone(&view, &planned.change);
         plan::check(&app, planned, &asked).await?;
-        for node in lost {
-            let removal = RingRequest::Remove {
-                node,
-                forced: false,
-            };
-            let removed = app.database.change_ring(change_id, removal);
-            admin::within(ASK_TIMEOUT, removed, late).await?;
-        }
     }
     let changed = app.database.change_ring(change_id, change);
+    let late = "the request timed out: repeat it with the same request id";
     let transition = admin::within(ASK_TIMEOUT, changed, late).await?;
+    for node in lost.into_iter().flatten() {
+        let removal = RingRequest::Remove {
+            node,
+            forced: false,
+        };
+        let removed = app.database.change_ring(change_id, removal);
+        // The change has begun in any case. A member that stays is listed among its blockers.
+        drop(admin::within(ASK_TIMEOUT, removed, late).await);
+    }
     let document = self::body(&app, &app.database.view(), &transition);
     Ok(reply::ok(&document))
 }

@@ -25,6 +25,8 @@ pub struct Plan {
     pub survives_any_node: bool,
     /// The members that are down, and that the change would wait for.
     pub waits_for: Vec<String>,
+    /// The members outside the ring that are removed with their lost zone.
+    pub also_removes: Vec<String>,
     /// Why the change is refused. Empty if it is not.
     pub refusals: Vec<Refusal>,
 }

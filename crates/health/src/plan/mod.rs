@@ -66,7 +66,7 @@ pub fn plan(view: &ClusterView, planned: &PlannedChange, usage: &Usage) -> Resul
 }
 
 /// The members outside the ring that are down, in the zones whose ring members a change removes
-/// completely. They store nothing, but the change would wait for them, so they are removed first.
+/// completely. They store nothing, but the change would wait for them, so they are removed too.
 pub fn lost_with_their_zone(view: &ClusterView, change: &RingChange) -> BTreeSet<NodeId> {
     let zone = |node: &NodeId| view.info(*node).map(|info| (&info.region, &info.zone));
     let on_ring = view.topology.members.iter().map(|member| member.node);
@@ -247,9 +247,9 @@ impl Planner<'_> {
             name,
             ..zone
         });
-        let mut removed = lost_with_their_zone(view, &planned.change);
-        removed.extend(&planned.change.remove_dead);
-        let is_awaited = |node: &NodeId| !view.is_alive(*node) && !removed.contains(node);
+        let lost = lost_with_their_zone(view, &planned.change);
+        let is_removed = |node| lost.contains(&node) || planned.change.remove_dead.contains(&node);
+        let is_awaited = |node: &NodeId| !view.is_alive(*node) && !is_removed(*node);
         let digest = digest_of(&nodes);
         let awaited = view.members.keys().copied().filter(is_awaited);
         let version = view.topology.version;
@@ -271,6 +271,7 @@ impl Planner<'_> {
                 .needed_groups(rings, &services, |node| node)
                 .is_empty(),
             waits_for: awaited.map(|node| self.label(node)).collect(),
+            also_removes: lost.iter().map(|node| self.label(*node)).collect(),
             refusals: refusals::of(self, planned, outcome),
             nodes,
         }

@@ -458,6 +458,33 @@ fn a_change_is_planned_by_zone_and_refused_if_its_plan_is() {
 }
 
 #[test]
+fn a_dead_spare_is_removed_only_after_the_change_for_its_zone_has_begun() {
+    let served = Served::new();
+    let mut view = super::fake::three_members();
+    view.members.get_mut(&NodeId(3)).unwrap().info.zone = "lost".to_owned();
+    let mut peer = view.peers[&NodeId(3)].clone();
+    peer.alive = false;
+    peer.info.zone = "lost".to_owned();
+    let mut spare = view.members[&NodeId(3)].clone();
+    spare.stage = mds_cluster::MemberStage::Waiting;
+    view.members.insert(NodeId(4), spare);
+    view.peers.insert(NodeId(3), peer.clone());
+    view.peers.insert(NodeId(4), peer);
+    served.database.set_view(view);
+    let body = json!({"action": "change", "remove": ["zone:lost"], "n": 2, "request": "1"});
+    let post = |path| served.call("POST", path, &[], body.to_string().as_bytes());
+    let plan = post("/v1/plan").json();
+    assert_eq!(
+        plan["also_removes"].as_array().map(Vec::len),
+        Some(1),
+        "{plan}"
+    );
+    assert_eq!(post("/v1/transition").status, 200);
+    let asked = format!("{:?}", served.database.ring_asked());
+    assert!(asked.find("Planned").unwrap() < asked.find("Remove {").unwrap());
+}
+
+#[test]
 fn a_finished_replacement_can_be_repeated_although_its_node_is_gone() {
     let served = Served::new();
     let mut view = super::fake::three_members();
