@@ -27,7 +27,7 @@ const NARROW_PAGES_MAX: usize = 512;
 #[derive(Clone, Copy)]
 pub(super) struct Shape {
     writes_through: bool,
-    leaf_bytes_max: usize,
+    pub(super) leaf_bytes_max: usize,
     /// The links of an inner node, without their buffers.
     inner_bytes_max: usize,
     /// The buffers of an inner node.
@@ -73,10 +73,10 @@ impl Shape {
         };
         let is_scattered = E::IS_SCATTERED && buffer > 0;
         if is_scattered && tree_bytes > writer.sizes.buffered_tree_bytes_max {
-            // Each change rewrites a leaf. Updates are short, so many links can share a buffer.
+            // Updates are short, so many links can share a buffer.
             Shape {
                 writes_through: true,
-                leaf_bytes_max: page / 4,
+                leaf_bytes_max: page,
                 inner_bytes_max: page / 4,
                 buffer: marks(2 * buffer, 3 * buffer / 2),
                 root_buffer: marks(2 * buffer, buffer),
@@ -108,6 +108,15 @@ impl Shape {
                 buffer: marks(buffer, buffer / 2),
                 root_buffer: marks(buffer / 2, buffer / 4),
             }
+        }
+    }
+
+    /// The shape of the leaves that are written through, each for a single change. A flush leaves
+    /// them large, so that it writes no more pages than in any other tree.
+    pub(super) fn with_small_leaves(self) -> Shape {
+        Shape {
+            leaf_bytes_max: self.leaf_bytes_max / 4,
+            ..self
         }
     }
 
@@ -153,10 +162,6 @@ impl<E: Entry> Tree<E> {
     /// Prepares the tree for storage in pages.
     pub(crate) fn pack_in_pages(&mut self, writer: &mut PageWriter<'_>) {
         let shape = Shape::of::<E>(writer, self.bytes());
-        // The execution will be repeated, and its changes may be in the wrong leaves.
-        if shape.writes_through && self.location().is_some() && self.is_short_of_pages() {
-            return;
-        }
         self.reclaim(writer);
         self.pages.location = Some(writer.location_of(self.pages.location.take()));
         let mut links = match std::mem::take(&mut self.root) {
@@ -353,7 +358,7 @@ impl<E: Entry> Link<E> {
     /// Whether this child and the next should be merged.
     fn may_join(&self, pages: &Pages, next: &Link<E>, shape: Shape) -> bool {
         if self.is_updated_leaf || next.is_updated_leaf {
-            return self.bytes + next.bytes <= shape.leaf_bytes_max / 2;
+            return self.bytes + next.bytes <= shape.with_small_leaves().leaf_bytes_max / 2;
         }
         if !self.is_changed && !next.is_changed {
             return false;
@@ -373,7 +378,11 @@ impl<E: Entry> Link<E> {
             }
             _ => return false,
         };
-        bytes <= shape.bytes_max(node) / 2
+        // The narrow nodes of a tree that has become large would bring their full buffers.
+        let both = [self, next].into_iter().filter_map(|link| link.node.get());
+        let is_overfull = shape.writes_through
+            && both.map(|node| node.page_bytes()).sum::<usize>() > shape.buffer.low_bytes + bytes;
+        bytes <= shape.bytes_max(node) / 2 && !is_overfull
     }
 
     fn join(&mut self, pages: &Pages, mut next: Link<E>) {

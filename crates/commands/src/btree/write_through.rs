@@ -14,8 +14,8 @@
 //!
 //! 1. No buffered change lies on the way from an update to its leaf. The new leaf has those changes
 //!    already, so they would be applied twice.
-//! 2. An execution writes through at most [`PAGES_PER_CHANGE`] pages for each of its changes, and
-//!    [`EXTRA_PAGES`] more.
+//! 2. An execution writes through or flushes at most [`PAGES_PER_CHANGE`] pages for each of its
+//!    changes, and [`EXTRA_PAGES`] more. Full buffers are flushed besides, as in any tree.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -29,7 +29,7 @@ use super::seek::read_indexed;
 use super::updates::{Extent, Update};
 use super::{Entry, LEAF_ENTRIES_MAX, Link, Node, Pages};
 
-const PAGES_PER_CHANGE: usize = 4;
+const PAGES_PER_CHANGE: usize = 8;
 const EXTRA_PAGES: usize = 64;
 
 /// An execution that has written so many pages buffers its other changes: in a Paxos round, which
@@ -66,7 +66,7 @@ impl Pages {
         let mut pass = Pass {
             pages_left: wanted.min(pages_max.saturating_sub(writer.written.len())),
             writer,
-            shape,
+            shape: shape.with_small_leaves(),
         };
         self.write_links_through(links, &mut pass, Edges::BOTH, |link| {
             link.buffer.bytes() > 0
@@ -110,11 +110,14 @@ impl Pages {
         if link.buffer.added_changes() <= LEAF_ENTRIES_MAX
             && let Node::Inner(below) = self.fresh_child(link)
             && let Some(height) = self.find_leaves(below, Bytes::new(), edges, &mut leaves)
-            && leaves.len() <= pass.pages_left
-            && leaves.iter().all(|(leaf, _)| !pass.needs_overflow(leaf))
-            && !self.reader.is_short()
+            && let Some(pages) = self.pages_for(&leaves, pass)
+            && let Some(pages_left) = pass.pages_left.checked_sub(pages)
         {
-            pass.pages_left -= leaves.len();
+            pass.pages_left = pages_left;
+            // The execution will be repeated. Until then it only looks for the other missing pages.
+            if self.reader.is_short() {
+                return link.buffer.clear();
+            }
             let mut updates = Vec::with_capacity(leaves.len());
             for leaf in leaves {
                 self.write_leaf(leaf, pass, &mut updates);
@@ -127,6 +130,15 @@ impl Pages {
             link.node_mut(self);
             pass.pages_left -= 1;
         }
+    }
+
+    /// The most pages that these leaves become. A missing page looks like a leaf with all bytes
+    /// below it, so each counts as one then.
+    fn pages_for<E>(&self, leaves: &[ChangedLeaf<E>], pass: &Pass<'_, '_>) -> Option<usize> {
+        if self.reader.is_short() {
+            return Some(leaves.len());
+        }
+        leaves.iter().map(|(leaf, _)| pass.pages_for(leaf)).sum()
     }
 
     /// Decodes a child anew, so that its own changes can be told from those of the link. A command
@@ -199,8 +211,13 @@ impl Pages {
 }
 
 impl Pass<'_, '_> {
-    fn needs_overflow<E>(&self, leaf: &Link<E>) -> bool {
-        self.writer.has_overflow && leaf.bytes > self.writer.sizes.leaf_bytes_max()
+    /// The most pages that a leaf becomes. `None` if it may need overflow pages.
+    fn pages_for<E>(&self, leaf: &Link<E>) -> Option<usize> {
+        let is_large = self.writer.has_overflow && leaf.bytes > self.writer.sizes.leaf_bytes_max();
+        let bytes_max = self.shape.leaf_bytes_max.max(1);
+        let splits = usize::from(leaf.bytes > bytes_max) * (2 * leaf.bytes / bytes_max);
+        let parts = 1 + splits;
+        (!is_large).then_some(parts.min(leaf.entries.max(1)))
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) use worker::script_bytes;
 pub(crate) use worker::{LongRun, LongRunDone};
 
 /// The most pages that one run reads from the cache, without its round including them.
-const LENT_PAGES_MAX: usize = 32 * 1024;
+const LENT_PAGES_MAX: usize = 16 * 1024;
 
 /// A run that reads more takes tens of milliseconds, and moves to a worker thread.
 const LENT_HERE_MAX: usize = 2 * 1024;
