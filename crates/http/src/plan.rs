@@ -10,7 +10,7 @@ use mds_cluster::state::PlannedChange;
 use mds_cluster::{AdminRequest, ClusterView};
 use mds_health::plan::{Plan, RefusalKind};
 use mds_runtime::NodeHandle;
-use mds_types::Rings;
+use mds_types::{Ring, Rings};
 
 use super::bodies::RingChangeBody;
 use super::reply::{self, Handled, Refusal, bad_request};
@@ -36,7 +36,19 @@ pub(super) async fn check(
     planned: PlannedChange,
     asked: &RingChangeBody,
 ) -> Result<(), Refusal> {
-    match make(app, view_after_present_change(app), planned, asked).await {
+    for view in possible_starts(&app.database.view()) {
+        check_on(app, view, planned.clone(), asked).await?;
+    }
+    Ok(())
+}
+
+async fn check_on(
+    app: &Arc<App>,
+    view: Arc<ClusterView>,
+    planned: PlannedChange,
+    asked: &RingChangeBody,
+) -> Result<(), Refusal> {
+    match make(app, view, planned, asked).await {
         Ok(plan)
             if asked
                 .digest
@@ -62,7 +74,8 @@ pub async fn approve_due_changes(app: Arc<App>, mut node: NodeHandle) {
     loop {
         let due = node.view().due_change.clone();
         if let Some(change) = &due {
-            let view = view_after_present_change(&app);
+            let view = app.database.view();
+            let view = stable_on(&view, ring_request::latest_ring(&view));
             let plan = make(
                 &app,
                 view,
@@ -95,14 +108,21 @@ pub async fn approve_due_changes(app: Arc<App>, mut node: NodeHandle) {
     }
 }
 
-/// A change waits for the one in progress, so it is planned on the ring that this one leads to.
-fn view_after_present_change(app: &App) -> Arc<ClusterView> {
-    let mut view = ClusterView::clone(&app.database.view());
-    let ring = ring_request::latest_ring(&view).clone();
+/// The states that a change may begin in. It waits for the one in progress, which may be aborted.
+fn possible_starts(view: &ClusterView) -> Vec<Arc<ClusterView>> {
+    let rings = &view.rings;
+    let aborted = (rings.next.is_some() && rings.stage.may_abort()).then_some(&rings.current);
+    let starts = std::iter::once(ring_request::latest_ring(view)).chain(aborted);
+    starts.map(|ring| stable_on(view, ring)).collect()
+}
+
+/// The view with this ring, and without a change in progress.
+fn stable_on(view: &ClusterView, ring: &Ring) -> Arc<ClusterView> {
+    let mut view = view.clone();
     view.topology = ring.topology.clone();
     view.config = view.config.and(Some(ring.config.clone()));
     view.rings = Arc::new(Rings {
-        current: ring,
+        current: ring.clone(),
         ..Rings::default()
     });
     Arc::new(view)

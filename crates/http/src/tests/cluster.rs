@@ -434,7 +434,16 @@ fn a_change_is_planned_by_zone_and_refused_if_its_plan_is() {
     let mut changing = view.clone();
     let rings = std::sync::Arc::make_mut(&mut changing.rings);
     rings.stage = mds_types::RingStage::Stream;
-    rings.next = Some(rings.current.clone());
+    // It brings the spare's zone enough weight, unless it is aborted.
+    let mut next = rings.current.clone();
+    let mut topology = mds_types::Topology::clone(&next.topology);
+    let mut large = topology.members[0].clone();
+    large.node = NodeId(9);
+    large.zone = "new".to_owned();
+    large.weight = topology.members.iter().map(|member| member.weight).sum();
+    topology.members.push(large);
+    next.topology = topology.into();
+    rings.next = Some(next);
     served.database.set_view(changing);
     let queued = json!({"action": "join", "nodes": ["spare"], "request": "2"});
     let refused = post("/v1/transition", &queued).json().to_string();
