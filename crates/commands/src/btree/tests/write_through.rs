@@ -174,6 +174,11 @@ fn first_wrong_round(seed: u64) -> Option<usize> {
             for _ in 0..[1, 3, 20][random.below(3) as usize] {
                 change(&mut tree, &mut model, &mut random)?;
             }
+            // No key holds an empty collection.
+            if model.is_empty() {
+                stored = Stored::default();
+                return tree.is_empty().then_some(());
+            }
             stored.store(tree, sizes)?;
             check(&stored, &model, &mut random)?;
             compare((&old.0, &old.1), (&stored, &model))?;
