@@ -90,7 +90,7 @@ impl Default for Sizes {
             whole_bytes_max: 16 * 1024,
             page_bytes_max: 4 * 1024,
             late_bytes_max: 8 * 1024,
-            buffered_tree_bytes_max: 6 * SMALL_CACHE_BYTES,
+            buffered_tree_bytes_max: 12 * SMALL_CACHE_BYTES,
         }
     }
 }
