@@ -118,22 +118,12 @@ impl Memory {
 
     /// Reads the gauge.
     pub fn measure(&self) {
-        self.measure_with_release_above(|limit| limit / 2);
-    }
-
-    /// As [`Memory::measure`], for a command that measures again and again. It would soon need the
-    /// memory that the allocator has given back.
-    pub fn measure_during_command(&self) {
-        self.measure_with_release_above(|limit| limit / 8 * 5);
-    }
-
-    fn measure_with_release_above(&self, part_of: fn(u64) -> u64) {
         let (Some(gauge), Some(limit)) = (&self.0.gauge, self.0.budget.limit) else {
             return;
         };
         let mut used = gauge.used_bytes();
         // Memory that the allocator merely keeps must not cause refusals.
-        if used > part_of(limit) {
+        if used > limit / 2 {
             gauge.release();
             used = gauge.used_bytes();
         }

@@ -71,7 +71,7 @@ impl Evaluator {
         if memory.is_limited() {
             let memory = memory.clone();
             pages = pages.with_free_memory(Arc::new(move || {
-                memory.measure_during_command();
+                memory.measure();
                 memory.reserve()
             }));
         }
