@@ -141,8 +141,8 @@ impl Pages {
         leaves.iter().map(|(leaf, _)| pass.pages_for(leaf)).sum()
     }
 
-    /// Decodes a child anew, so that its own changes can be told from those of the link. A command
-    /// has just searched its page, which therefore does not count as lent again.
+    /// Decodes the child's page again, which separates the changes stored in that page from those
+    /// buffered in the link. A page that is cached and indexed does not count as lent.
     fn fresh_child<E: Entry>(&self, link: &Link<E>) -> Node<E> {
         let page = (link.page).and_then(|page| read_indexed::<E>(self, (page, link.hash)));
         let node = page.and_then(|page| Node::of_page(&page));
