@@ -85,7 +85,8 @@ function result(plan) {
     ...plan.refusals.map(({ text }) => text),
     !plan.survives_any_node && 'Afterwards, requests can fail while one node is down.',
     plan.waits_for.length > 0 && `The change waits for nodes that are down: ${list(plan.waits_for)}.`,
-    plan.also_removes.length > 0 && `The other members of the lost zone are removed too: ${list(plan.also_removes)}.`,
+    plan.also_removes.length > 0 &&
+      `The other members of the lost zone are removed too: ${list(plan.also_removes)}.`,
     plan.partitions_unmeasured > 0 &&
       `The size of ${plural(plan.partitions_unmeasured, 'partition')} is a guess.`,
   ].flatMap((text) => (text ? h('li', null, grave('watch'), h('span', null, explanation(text))) : []))
