@@ -208,10 +208,9 @@ impl<'a> Scan<'a> {
             .is_none_or(|pattern| glob::matches(pattern, name))
     }
 
-    pub(crate) fn reply(&self, elements: impl Iterator<Item = Bytes>, next: u64) -> Outcome {
-        let elements = elements.map(Reply::Bulk).collect();
+    pub(crate) fn reply(elements: Reply, next: u64) -> Outcome {
         let next = Reply::Bulk(cursor::encode(next).to_string().into());
-        Ok(Reply::Array(vec![next, Reply::Array(elements)]))
+        Ok(Reply::Array(vec![next, elements]))
     }
 }
 

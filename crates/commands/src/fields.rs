@@ -5,6 +5,7 @@
 
 mod difference;
 mod ordered;
+mod stored;
 
 use std::cmp::Ordering;
 
@@ -15,11 +16,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::difference::FieldChanges;
 use self::ordered::Ordered;
+use self::stored::{Stored, read_field};
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::btree::pages::{Location, Opened, PageWriter, paged, whole};
-use crate::btree::{Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Tree, cmp_numbered};
-use crate::integer;
+use crate::btree::{Direction, Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Tree, cmp_numbered};
+use crate::encoded::STRING_OVERHEAD_BYTES;
 use crate::types::keys::NUMBERS_MAX;
+use crate::{Encoder, Refusal, integer};
 
 /// Bits of a name's hash that are no part of a [decoded cursor](crate::cursor).
 const CURSOR_SHIFT: u32 = u64::BITS - crate::cursor::POSITION_BITS;
@@ -27,6 +30,8 @@ const CURSOR_SHIFT: u32 = u64::BITS - crate::cursor::POSITION_BITS;
 /// Fields are removed from a map up to this length, which moves all later ones. A longer map, as
 /// one request can build before it is stored, becomes a tree first.
 const SHIFTED_MAX: usize = 4_096;
+
+type Map = IndexMap<Bytes, Bytes, RandomState>;
 
 /// A name with its value.
 #[derive(Clone, Debug)]
@@ -125,13 +130,13 @@ pub(crate) fn scan(tree: &Tree<Field>, cursor: u64, count: usize) -> (Vec<&Field
 }
 
 /// Whether Redis would keep these as a set of integers, which is not in the order of a hash table.
-fn is_intset(few: &IndexMap<Bytes, Bytes, RandomState>) -> bool {
+fn is_intset(few: &Map) -> bool {
     let is_number = |(name, value): (&Bytes, &Bytes)| value.is_empty() && integer(name).is_some();
     few.len() <= NUMBERS_MAX && few.iter().all(is_number)
 }
 
 /// The lengths of all names and values.
-fn lengths(few: &IndexMap<Bytes, Bytes, RandomState>) -> impl Iterator<Item = usize> {
+fn lengths(few: &Map) -> impl Iterator<Item = usize> {
     few.iter()
         .flat_map(|(name, value)| [name.len(), value.len()])
 }
@@ -139,7 +144,8 @@ fn lengths(few: &IndexMap<Bytes, Bytes, RandomState>) -> impl Iterator<Item = us
 /// See the module's chapter.
 #[derive(Clone, Debug)]
 pub(crate) enum Fields {
-    Few(IndexMap<Bytes, Bytes, RandomState>, usize),
+    Stored(Stored),
+    Few(Map, usize),
     /// Only a hash has this form.
     Ordered(Ordered),
     Many(Tree<Field>),
@@ -153,34 +159,28 @@ impl Default for Fields {
 
 impl Fields {
     /// Reads what [`Fields::encode`] wrote.
-    pub(crate) fn decode(mut opened: Opened, has_values: bool) -> Option<Fields> {
+    pub(crate) fn decode(opened: Opened, has_values: bool) -> Option<Fields> {
         if !opened.locations.is_empty() {
             if has_values && Ordered::is_root(&opened.bytes) {
                 return Ordered::decode(opened).map(Fields::Ordered);
             }
             return Tree::take_last(opened).map(Fields::Many);
         }
-        let mut rest = &opened.bytes[..];
-        let parts = std::iter::from_fn(|| read_part(&mut rest)).count();
-        let capacity = (parts / (1 + usize::from(has_values)) + 1).min(SHIFTED_MAX);
-        let few = IndexMap::with_capacity_and_hasher(capacity, RandomState::default());
-        let mut fields = Fields::Few(few, 0);
-        while !opened.bytes.is_empty() {
-            let name = take_part(&mut opened.bytes)?;
-            let value = match has_values {
-                true => take_part(&mut opened.bytes)?,
-                false => Bytes::new(),
-            };
-            fields.set(name, value);
+        Stored::new(opened.bytes, has_values).map(Fields::Stored)
+    }
+
+    /// Turns stored fields into a map, which can be changed.
+    fn unpack(&mut self) {
+        if let Fields::Stored(stored) = self {
+            *self = Fields::Few(stored.take_map(), stored.bytes);
         }
-        Some(fields)
     }
 
     /// The form that records have.
     pub(crate) fn encode(&mut self, writer: &mut PageWriter<'_>, has_values: bool) -> Bytes {
         self.pack(writer, has_values);
         let mut out = match self {
-            Fields::Few(_, bytes) => whole(*bytes),
+            Fields::Stored(_) | Fields::Few(..) => whole(self.bytes()),
             Fields::Ordered(ordered) => paged(ordered.location().as_slice()),
             Fields::Many(tree) => paged(tree.location().as_slice()),
         };
@@ -197,7 +197,7 @@ impl Fields {
         let mut out = BytesMut::new();
         self.put(&mut out, true);
         match self {
-            Fields::Few(..) => (None, out),
+            Fields::Stored(_) | Fields::Few(..) => (None, out),
             Fields::Ordered(ordered) => (ordered.location(), out),
             Fields::Many(tree) => (tree.location(), out),
         }
@@ -205,6 +205,7 @@ impl Fields {
 
     /// Afterwards it is a tree exactly if it has pages.
     fn pack(&mut self, writer: &mut PageWriter<'_>, has_values: bool) {
+        self.unpack();
         if matches!(self, Fields::Ordered(ordered) if !ordered.may_stay(writer)) {
             self.make_map();
         }
@@ -220,7 +221,7 @@ impl Fields {
             }
         }
         let is_whole = match self {
-            Fields::Few(..) => return,
+            Fields::Stored(_) | Fields::Few(..) => return,
             Fields::Ordered(ordered) => ordered.pack(writer),
             Fields::Many(tree) => tree.pack(writer),
         };
@@ -231,7 +232,7 @@ impl Fields {
 
     fn put(&self, out: &mut BytesMut, has_values: bool) {
         match self {
-            Fields::Few(..) => {}
+            Fields::Stored(_) | Fields::Few(..) => {}
             Fields::Ordered(ordered) => return ordered.put_root(out),
             Fields::Many(tree) => return tree.put_root(out),
         }
@@ -262,6 +263,7 @@ impl Fields {
 
     pub(crate) fn len(&self) -> usize {
         match self {
+            Fields::Stored(stored) => stored.len,
             Fields::Few(few, _) => few.len(),
             Fields::Ordered(ordered) => ordered.len(),
             Fields::Many(tree) => tree.len(),
@@ -274,6 +276,7 @@ impl Fields {
 
     pub(crate) fn bytes(&self) -> usize {
         match self {
+            Fields::Stored(stored) => stored.bytes,
             Fields::Few(_, bytes) => *bytes,
             Fields::Ordered(ordered) => ordered.bytes(),
             Fields::Many(tree) => tree.bytes(),
@@ -282,6 +285,7 @@ impl Fields {
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<Bytes> {
         match self {
+            Fields::Stored(stored) => stored.get(name),
             Fields::Few(few, _) => few.get(name).cloned(),
             Fields::Ordered(ordered) => ordered.get(name),
             Fields::Many(tree) => {
@@ -299,6 +303,10 @@ impl Fields {
     pub(crate) fn set(&mut self, name: Bytes, value: Bytes) -> bool {
         let field = Field { name, value };
         match self {
+            Fields::Stored(_) => {
+                self.unpack();
+                self.set(field.name, field.value)
+            }
             Fields::Few(few, bytes) => {
                 *bytes += field.bytes();
                 let name_bytes = part_bytes(field.name.len());
@@ -324,6 +332,10 @@ impl Fields {
             self.make_tree();
         }
         match self {
+            Fields::Stored(_) => {
+                self.unpack();
+                self.remove(name)
+            }
             Fields::Few(few, bytes) => {
                 let removed = few.shift_remove_entry(name);
                 if let Some((name, value)) = &removed {
@@ -357,6 +369,7 @@ impl Fields {
     /// What is at a place in their order. An ordered tree counts in that of the names' hashes.
     pub(crate) fn at(&self, place: usize) -> Option<(&Bytes, &Bytes)> {
         match self {
+            Fields::Stored(stored) => stored.map().get_index(place),
             Fields::Few(few, _) => few.get_index(place),
             Fields::Ordered(ordered) => ordered.at(place).map(|field| (&field.name, &field.value)),
             Fields::Many(tree) => tree.get(place).map(|field| (&field.name, &field.value)),
@@ -365,6 +378,7 @@ impl Fields {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
         let (few, ordered, many) = match self {
+            Fields::Stored(stored) => (Some(stored.map().iter()), None, None),
             Fields::Few(few, _) => (Some(few.iter()), None, None),
             Fields::Ordered(ordered) => (None, Some(ordered.iter()), None),
             Fields::Many(tree) => (None, None, Some(tree.iter())),
@@ -373,6 +387,34 @@ impl Fields {
         let many = ordered.chain(many.into_iter().flatten());
         let many = many.map(|field| (&field.name, &field.value));
         few.into_iter().flatten().chain(many)
+    }
+
+    /// Copies all fields into a reply, in their order. `add` gets each name and value.
+    pub(crate) fn show(
+        &self,
+        reply: &mut Encoder,
+        add: impl Fn(&mut Encoder, &[u8], &[u8]),
+    ) -> Result<(), Refusal> {
+        if let Fields::Many(tree) = self {
+            return tree.show(
+                0..tree.len(),
+                Direction::Forward,
+                reply,
+                |reply, mut field| {
+                    read_field(&mut field, true).map(|(name, value)| add(reply, name, value))
+                },
+            );
+        }
+        reply.expect(self.bytes() + self.len() * STRING_OVERHEAD_BYTES);
+        match self {
+            Fields::Stored(stored) => stored
+                .iter()
+                .for_each(|(name, value)| add(reply, name, value)),
+            _ => self
+                .iter()
+                .for_each(|(name, value)| add(reply, name, value)),
+        }
+        Ok(())
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &Bytes> {
@@ -393,7 +435,7 @@ impl Fields {
     /// Copies it, so that it can be put elsewhere.
     pub(crate) fn detach(&mut self, feed: &PageFeed) {
         match self {
-            Fields::Few(..) => {}
+            Fields::Stored(_) | Fields::Few(..) => {}
             Fields::Ordered(ordered) => ordered.detach(),
             Fields::Many(tree) => *tree = tree.copy(feed),
         }

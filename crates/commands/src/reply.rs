@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::Shape;
 use crate::number::double_text;
+use crate::{Encoded, Shape};
 
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -44,6 +44,8 @@ pub enum Reply {
     Pairs(Vec<(Reply, Reply)>),
     /// A map. RESP 2 encodes it as an array of two-element arrays.
     ByKey(Vec<(Reply, Reply)>),
+    /// An aggregate whose elements are encoded already.
+    Encoded(Encoded),
     /// The parts of a reply whose structure depends on the protocol.
     Shaped(Shape, Vec<Reply>),
     /// An error: a code such as `ERR`, and a text. The encoder replaces line breaks by spaces.
@@ -62,6 +64,7 @@ impl Reply {
         element_bytes
             + match self {
                 Reply::Bulk(bytes) | Reply::Verbatim(_, bytes) | Reply::Line(bytes) => bytes.len(),
+                Reply::Encoded(encoded) => encoded.bytes(),
                 Reply::Array(items)
                 | Reply::Push(items)
                 | Reply::Set(items)
@@ -71,6 +74,15 @@ impl Reply {
                 }
                 _ => 0,
             }
+    }
+
+    /// The same reply with an object for each of its elements.
+    #[must_use]
+    pub fn decoded(self) -> Reply {
+        match self {
+            Reply::Encoded(encoded) => encoded.decode(),
+            other => other,
+        }
     }
 
     /// A floating-point number.

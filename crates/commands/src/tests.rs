@@ -35,6 +35,7 @@ pub(crate) fn show(reply: &Reply) -> String {
         pairs.collect::<Vec<_>>().join(" ")
     };
     match reply {
+        Reply::Encoded(encoded) => show(&encoded.decode()),
         Reply::Ok => "OK".to_owned(),
         Reply::Status(text) => (*text).to_owned(),
         Reply::Line(text) => text.escape_ascii().to_string(),

@@ -38,7 +38,6 @@ use super::headroom::OUT_OF_MEMORY;
 use super::space::{Growth, Shortage};
 use super::value::{Data, Form, Value};
 use super::{Refusal, Spec, WRONG_TYPE, table};
-use crate::Reply;
 use crate::btree::pages::{
     PageCache, PageName, PageReader, PageWriter, Sizes, has_moved_to, is_page, paged_record,
 };
@@ -46,6 +45,7 @@ use crate::btree::{DecodedTrees, PageFeed};
 use crate::search::maintain::SearchState;
 use crate::search::{Catalog, KeyPage};
 use crate::types::string::paged::PagedString;
+use crate::{Encoder, Reply};
 
 /// The error for a collection that cannot be decoded.
 const DAMAGED: &str =
@@ -270,6 +270,8 @@ pub struct WorkingSet {
     /// See [`WorkingSet::over_limit`].
     exceeded_limit: RefCell<Option<Refusal>>,
     is_read_only: bool,
+    /// See [`WorkingSet::allow_encoded_replies`].
+    encodes_replies: bool,
     /// Whether commands of an import or a restore have run on it.
     is_load: bool,
     growth: Growth,
@@ -328,6 +330,7 @@ impl WorkingSet {
             key_limit: (0, usize::MAX),
             exceeded_limit: RefCell::new(None),
             is_read_only: false,
+            encodes_replies: false,
             is_load: false,
             growth: Growth::Allowed,
             shortage: Shortage::Disk,
@@ -353,6 +356,11 @@ impl WorkingSet {
     /// because a reply may have to fit into a frame between two nodes.
     pub fn set_assembled_bytes_max(&mut self, bytes: usize) {
         self.assembled_bytes_max = bytes;
+    }
+
+    /// Lets commands return [`Reply::Encoded`]. It suits a caller that only passes replies on.
+    pub fn allow_encoded_replies(&mut self) {
+        self.encodes_replies = true;
     }
 
     /// Refuses commands once they have used this many more keys than the working set has now.
@@ -497,7 +505,7 @@ impl WorkingSet {
             }
             if let Data::String(bytes) = &value.data
                 && has_overflow
-                && bytes.len() > VALUE_BYTES_MAX
+                && bytes.len() > self.sizes.string_record_bytes_max()
             {
                 let string = PagedString::new(self.sizes, self.reader.clone());
                 value.data = Data::Paged(string.with_wide_leaves(bytes).into());
@@ -876,6 +884,16 @@ impl WorkingSet {
     /// The random number generator.
     pub fn random(&mut self) -> &mut SplitMix64 {
         &mut self.random
+    }
+
+    /// The reply with these elements.
+    pub(crate) fn reply(&self, elements: Encoder) -> Reply {
+        let encoded = elements.finish();
+        if self.encodes_replies {
+            Reply::Encoded(encoded)
+        } else {
+            encoded.decode()
+        }
     }
 
     pub(crate) fn bytes_max(&self) -> usize {

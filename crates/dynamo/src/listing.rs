@@ -29,6 +29,8 @@ pub struct KeyListing {
     pub database: Option<u8>,
     /// Only stored keys that begin with these bytes.
     pub prefix: Bytes,
+    /// Unless it is empty, keys whose names do not match this pattern may be left out.
+    pub pattern: Bytes,
     /// Only stored keys after this one.
     pub after: Option<Bytes>,
     /// What is wanted of them.

@@ -54,6 +54,8 @@ pub struct Environment {
     pub shortage: Shortage,
     /// The databases of the cluster.
     pub databases: DatabaseCount,
+    /// Whether every node can take a [`Reply::Encoded`].
+    pub encodes_replies: bool,
 }
 
 impl Environment {
@@ -62,6 +64,9 @@ impl Environment {
         db.set_trees(self.tree_name, self.sizes.for_cache(pages));
         if let Some(bytes) = self.element_bytes_max {
             db.allow_large_values(bytes);
+        }
+        if self.encodes_replies {
+            db.allow_encoded_replies();
         }
         db.set_growth(self.growth);
         db.shortage = self.shortage;
@@ -266,6 +271,7 @@ mod tests {
     /// Runs commands in database 3, where the key `k` holds `1`.
     fn execute(commands: &[&'static str]) -> (Vec<Reply>, Effects) {
         let environment = Environment {
+            encodes_replies: false,
             now_ms: 1_000,
             value_bytes_max: 100,
             element_bytes_max: None,

@@ -408,6 +408,7 @@ fn bytes_of(reply: &Reply) -> usize {
         | Reply::BigNumber(bytes)
         | Reply::Verbatim(_, bytes) => bytes.len(),
         Reply::Error(text) => text.len(),
+        Reply::Encoded(encoded) => encoded.bytes(),
         Reply::Array(replies)
         | Reply::Push(replies)
         | Reply::Set(replies)

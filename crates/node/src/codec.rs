@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_commands::{Published, Reply, Shape};
+use mds_commands::{Aggregate, Encoded, Published, Reply, Shape};
 use mds_exec::Program;
 
 use crate::wire::{Publish, ScriptPlace};
@@ -34,10 +34,20 @@ pub fn publish_of(published: Published) -> Publish {
 /// The deepest nesting of replies. That of `JSON.RESP` is as deep as its document.
 const DEPTH_MAX: usize = 144;
 
+/// The types of an encoded reply, which needs feature level 16.
+const AGGREGATES: [Aggregate; 4] = [
+    Aggregate::Array,
+    Aggregate::Set,
+    Aggregate::Map,
+    Aggregate::Scores,
+];
+
 /// The binary form of a reply: a letter for its type, then its content.
 pub(crate) fn encode_reply(reply: &Reply) -> Bytes {
     // A buffer that grows would need twice the memory of a long reply.
-    let mut out = BytesMut::with_capacity(reply.approximate_bytes(1 + size_of::<i64>()));
+    let bytes = reply.approximate_bytes(1 + size_of::<i64>());
+    // Each chunk of an encoded reply has a header.
+    let mut out = BytesMut::with_capacity(bytes + bytes / 1024 + 16);
     put_reply(reply, &mut out);
     out.freeze()
 }
@@ -80,6 +90,15 @@ fn put_reply(reply: &Reply, out: &mut BytesMut) {
         Reply::Array(replies) | Reply::Push(replies) => put_all(out, b'*', replies),
         Reply::Shaped(Shape::Either, parts) => put_all(out, b'e', parts),
         Reply::Shaped(Shape::Results, parts) => put_all(out, b'r', parts),
+        Reply::Encoded(encoded) => {
+            out.put_slice(&[b'E', encoded.aggregate as u8]);
+            out.put_u32_le(encoded.length);
+            out.put_u32_le(encoded.chunks.len() as u32);
+            for chunk in &encoded.chunks {
+                out.put_u32_le(chunk.len() as u32);
+                out.put_slice(chunk);
+            }
+        }
         Reply::Set(replies) => put_all(out, b'~', replies),
         Reply::Map(pairs) => put_pairs(out, b'%', pairs),
         Reply::Pairs(pairs) => put_pairs(out, b'2', pairs),
@@ -134,6 +153,19 @@ fn decode_within(bytes: &mut Bytes, depth: usize) -> Option<Reply> {
         b'*' => Reply::Array(list(bytes)?),
         b'e' => Reply::Shaped(Shape::Either, list(bytes)?),
         b'r' => Reply::Shaped(Shape::Results, list(bytes)?),
+        b'E' => {
+            let aggregate = bytes.try_get_u8().ok()?;
+            let encoded = Encoded {
+                aggregate: AGGREGATES
+                    .into_iter()
+                    .find(|known| *known as u8 == aggregate)?,
+                length: bytes.try_get_u32_le().ok()?,
+                chunks: (0..count(bytes)?)
+                    .map(|_| take(bytes))
+                    .collect::<Option<_>>()?,
+            };
+            Reply::Encoded(encoded)
+        }
         b'~' => Reply::Set(list(bytes)?),
         b'%' => Reply::Map(pairs(bytes)?),
         b'2' => Reply::Pairs(pairs(bytes)?),

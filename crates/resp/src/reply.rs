@@ -5,6 +5,7 @@
 
 use bytes::{BufMut, BytesMut};
 pub use mds_commands::Reply;
+use mds_commands::{Aggregate, Encoded, Token};
 
 /// The protocol version of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -31,6 +32,17 @@ pub fn encode(reply: &Reply, protocol: Protocol, out: &mut BytesMut) {
     let resp3 = protocol == Protocol::Resp3;
     match reply {
         Reply::Shaped(shape, parts) => encode(&shape.arrange(parts.clone(), resp3), protocol, out),
+        Reply::Encoded(encoded) => {
+            let (sign, count) = header_of(encoded, protocol);
+            put_number(out, sign, count as i64);
+            for chunk in &encoded.chunks {
+                if is_converted(encoded, protocol) {
+                    put_scores(out, chunk);
+                } else {
+                    out.put_slice(chunk);
+                }
+            }
+        }
         Reply::Ok => out.put_slice(b"+OK\r\n"),
         Reply::Status(word) => put_line(out, b'+', word.as_bytes()),
         Reply::Line(word) => put_line(out, b'+', word),
@@ -86,6 +98,34 @@ pub fn encode(reply: &Reply, protocol: Protocol, out: &mut BytesMut) {
         }
         Reply::BigNumber(digits) if resp3 => put_line(out, b'(', digits),
         Reply::Verbatim(_, text) | Reply::BigNumber(text) => put_bulk(out, b'$', text),
+    }
+}
+
+/// The sign and the number in the header of an encoded reply.
+pub(crate) fn header_of(encoded: &Encoded, protocol: Protocol) -> (u8, usize) {
+    let length = encoded.length as usize;
+    match (protocol, encoded.aggregate) {
+        (Protocol::Resp2, _) | (_, Aggregate::Array) => (b'*', length),
+        (Protocol::Resp3, Aggregate::Set) => (b'~', length),
+        (Protocol::Resp3, Aggregate::Map) => (b'%', length / 2),
+        (Protocol::Resp3, Aggregate::Scores) => (b'*', length / 2),
+    }
+}
+
+/// Whether its chunks need [`put_scores`]. Others are sent as they are.
+pub(crate) fn is_converted(encoded: &Encoded, protocol: Protocol) -> bool {
+    protocol == Protocol::Resp3 && encoded.aggregate == Aggregate::Scores
+}
+
+/// Appends a chunk of members and scores in RESP 3.
+pub(crate) fn put_scores(out: &mut BytesMut, chunk: &[u8]) {
+    let mut tokens = Token::all_in(chunk);
+    while let (Some(Token::String(member)), Some(Token::String(score))) =
+        (tokens.next(), tokens.next())
+    {
+        out.put_slice(b"*2\r\n");
+        put_bulk(out, b'$', member);
+        put_line(out, b',', score);
     }
 }
 
@@ -150,6 +190,7 @@ pub(crate) fn size_of(reply: &Reply) -> usize {
         Reply::Bulk(bytes) | Reply::Double(bytes) | Reply::Verbatim(_, bytes) => {
             header(bytes.len()) + bytes.len() + 2
         }
+        Reply::Encoded(encoded) => header(encoded.length as usize) + encoded.bytes(),
         Reply::Array(all) | Reply::Set(all) | Reply::Push(all) | Reply::Shaped(_, all) => {
             header(all.len()) + all.iter().map(size_of).sum::<usize>()
         }

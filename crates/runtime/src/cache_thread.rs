@@ -34,11 +34,13 @@ impl Caches {
             let bases = [
                 Some(self.memory.budget().page_cache),
                 self.record_base_bytes,
+                self.record_base_bytes.map(mds_storage::large_cache_bytes),
             ];
             let mut shares = CacheShares::new(bases.into_iter().flatten());
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(store) = self.store.get() {
-                    self.resize([&self.pages, store.cache()], &mut shares);
+                    let [records, large_records] = store.caches();
+                    self.resize([&self.pages, records, large_records], &mut shares);
                 }
             }
         })?;
@@ -47,7 +49,7 @@ impl Caches {
     }
 
     /// A cache without a share is left alone.
-    fn resize(&self, caches: [&dyn Resizable; 2], shares: &mut CacheShares) {
+    fn resize(&self, caches: [&dyn Resizable; 3], shares: &mut CacheShares) {
         let usages = caches.map(Resizable::usage);
         let before = shares.capacities();
         shares.step(&usages, self.memory.refusals(), || {

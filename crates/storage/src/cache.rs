@@ -22,16 +22,19 @@
 //! loses without a trace can still be here, so the scrub looks beneath it, and what is to be
 //! rebuilt is forgotten first.
 
+mod large;
 mod shard;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use bytes::Bytes;
 use mds_types::cache::{CacheUse, Resizable};
 use mds_types::prefetch::prefetch;
 use mds_types::{PartitionId, Record, planted};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
+use self::large::LargeRecords;
 use self::shard::Shard;
 use crate::prefetch::{GROUP_KEYS, Hashes};
 use crate::table::{KeyHashing, Table};
@@ -39,9 +42,13 @@ use crate::table::{KeyHashing, Table};
 /// Default bound, bytes.
 pub(crate) const CACHE_BYTES_MAX: usize = 48 * 1024 * 1024;
 
-/// A longer record is left to the engine, bytes: it would push out a hundred others, and finding it
-/// is the least of what it costs.
+/// Longer records have a [cache of their own](large), because each would evict a hundred others.
 const RECORD_BYTES_MAX: usize = 16 * 1024;
+
+/// The first capacity of the cache of large records, beside a record cache of this size.
+pub fn large_cache_bytes(cache_bytes_max: usize) -> usize {
+    cache_bytes_max / 3
+}
 
 /// The keys of one table that are not here yet may fill one part in so many of the cache.
 const NEW_KEYS_PART: usize = 2;
@@ -62,6 +69,7 @@ pub(crate) struct RecordCache {
     /// A power of two of them. None: no cache.
     shards: Box<[Mutex<Shard>]>,
     bytes_max: AtomicUsize,
+    pub(crate) large: LargeRecords,
     /// How often something was taken in or forgotten. Held while a lookup's finding comes in.
     changes: RwLock<u64>,
     /// The hash function of the tables, so that one hash prefetches in both.
@@ -79,6 +87,7 @@ impl RecordCache {
         RecordCache {
             shards: (0..shards).map(shard).collect(),
             bytes_max: bytes_max.into(),
+            large: LargeRecords::new(large_cache_bytes(bytes_max)),
             changes: RwLock::new(0),
             hashing: KeyHashing(secret),
         }
@@ -92,7 +101,8 @@ impl RecordCache {
     /// The record of a key, if it is here.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Record> {
         let hash = self.hashing.of(key);
-        let encoded = self.shard(hash)?.get(hash)?;
+        let short = self.shard(hash)?.get(hash);
+        let encoded = short.or_else(|| self.large.get(hash))?;
         // Of two keys with the same hash one is not here.
         let record = Record::decode(encoded).ok();
         record.filter(|record| record.key == key)
@@ -105,14 +115,15 @@ impl RecordCache {
     }
 
     /// Takes in what a lookup found in the engine, unless something has changed since its ticket.
-    pub(crate) fn fill(&self, ticket: Ticket, partition: PartitionId, key: &[u8], encoded: &[u8]) {
-        if encoded.len() > RECORD_BYTES_MAX {
+    pub(crate) fn fill(&self, ticket: Ticket, partition: PartitionId, key: &[u8], encoded: &Bytes) {
+        let hash = self.hashing.of(key);
+        let changes = self.changes.read();
+        if *changes != ticket.0 {
             return;
         }
-        let (hash, changes) = (self.hashing.of(key), self.changes.read());
-        if *changes == ticket.0
-            && let Some(mut shard) = self.shard(hash)
-        {
+        if encoded.len() > RECORD_BYTES_MAX {
+            self.large.insert(hash, partition, encoded.clone());
+        } else if let Some(mut shard) = self.shard(hash) {
             shard.insert(hash, partition, encoded);
         }
     }
@@ -125,6 +136,7 @@ impl RecordCache {
         }
         self.change();
         let (mut at, mut new_bytes) = (0, 0);
+        let mut new_large_bytes = 0;
         for group in table.entries().chunks(GROUP_KEYS) {
             group.iter().for_each(|entry| prefetch(&entry.encoded[..]));
             let hashes = Hashes::of(group.iter().map(|entry| self.hashing.of(entry.key())));
@@ -132,6 +144,15 @@ impl RecordCache {
             for (entry, &hash) in group.iter().zip(hashes.as_slice()) {
                 step(at);
                 at += 1;
+                let was_large = self.large.remove(hash);
+                if entry.is_live_key && !entry.gone && entry.encoded.len() > RECORD_BYTES_MAX {
+                    new_large_bytes += if was_large { 0 } else { entry.encoded.len() };
+                    if was_large || new_large_bytes <= self.large.capacity() / NEW_KEYS_PART {
+                        // The table's buffer holds other records too.
+                        let encoded = Bytes::copy_from_slice(&entry.encoded);
+                        self.large.insert(hash, entry.partition, encoded);
+                    }
+                }
                 let Some(mut shard) = self.shard(hash) else {
                     return;
                 };
@@ -153,6 +174,7 @@ impl RecordCache {
     pub(crate) fn forget(&self, key: &[u8]) {
         self.change();
         let hash = self.hashing.of(key);
+        self.large.remove(hash);
         if let Some(mut shard) = self.shard(hash) {
             shard.remove(hash);
         }
@@ -163,6 +185,8 @@ impl RecordCache {
         self.change();
         // A lookup for each record that is kept, while readers of its shard wait.
         let gone: BTreeSet<PartitionId> = partitions.iter().copied().collect();
+        self.large
+            .remove_partitions(|partition| gone.contains(&partition));
         for shard in &self.shards {
             shard.lock().remove_partitions(|it| gone.contains(&it));
         }
@@ -170,7 +194,7 @@ impl RecordCache {
 
     /// Its memory, including that of replaced records which are not evicted yet.
     pub(crate) fn bytes(&self) -> u64 {
-        self.usage().bytes as u64
+        (self.usage().bytes + self.large.usage().bytes) as u64
     }
 
     /// From here on no older ticket counts. Whoever was let in before has come in.

@@ -30,3 +30,5 @@ pub use sort::sort_by_key_bytes;
 pub use store::{
     Flusher, FsyncPolicy, Lookup, Merged, Store, StoreError, StoreOptions, StoreReader, StoreStats,
 };
+
+pub use cache::large_cache_bytes;

@@ -158,9 +158,8 @@ pub(crate) fn decode_header(stored: Bytes) -> Result<Record, DecodeError> {
     Record::decode(stored.slice_ref(head))
 }
 
-/// The [header](Record::header) of the stored record with this head. What the head lacks of the
-/// record's key is taken from `key`.
-pub(crate) fn header_in(key: &[u8], head: Head<'_>) -> Result<Record, DecodeError> {
+/// The stored record with this head, with an empty key and value. `None` if it has another key.
+pub(crate) fn header_in(key: &[u8], head: Head<'_>) -> Result<Option<Record>, DecodeError> {
     let mut plain = head.bytes;
     if is_compressed(plain) {
         let is_plain = |rest: &&[u8]| {
@@ -170,17 +169,17 @@ pub(crate) fn header_in(key: &[u8], head: Head<'_>) -> Result<Record, DecodeErro
         let rest = plain.get(PREFIX_BYTES..).filter(is_plain);
         plain = rest.ok_or(DecodeError::Malformed("compressed record"))?;
     }
-    let key_offset = Record::key_offset(plain);
-    let key_end = key_offset + key.len();
-    let known = &plain[..plain.len().min(key_end)];
-    let unseen_bytes = head.value_bytes.saturating_sub(head.bytes.len());
-    let rest = (known.len().checked_sub(key_offset)).and_then(|seen| key.get(seen..));
-    let rest = rest.filter(|rest| rest.len() <= unseen_bytes);
-    let header = Record::decode([known, rest.unwrap_or_default()].concat().into())?;
-    if header.value().is_none() && plain.len() + unseen_bytes > key_end {
+    let (header, key_place) = Record::decode_without_key(plain)?;
+    let length = plain.len() + head.value_bytes.saturating_sub(head.bytes.len());
+    if length < key_place.end {
+        return Err(DecodeError::Truncated("record key"));
+    }
+    if header.value().is_none() && length > key_place.end {
         return Err(DecodeError::Malformed("tombstone with a value"));
     }
-    Ok(header)
+    // The head may end within the key.
+    let known = &plain[key_place.start..plain.len().min(key_place.end)];
+    Ok((key_place.len() == key.len() && key.starts_with(known)).then_some(header))
 }
 
 #[cfg(test)]
@@ -220,6 +219,10 @@ mod tests {
 
     #[test]
     fn a_header_is_read_from_a_head_and_the_key() {
+        let without_key = |record: &Record| Record {
+            key: Bytes::new(),
+            ..record.header()
+        };
         let (mut record, _) = encoded(Body::Collection(Collection::Hash, vec![0; 500].into()));
         record.key = vec![b'k'; 100].into();
         let mut plain = Vec::new();
@@ -229,13 +232,17 @@ mod tests {
                 let bytes = &stored[..length];
                 let value_bytes = stored.len();
                 let header = header_in(&record.key, Head { bytes, value_bytes });
-                assert!(length < HEAD_BYTES || header == Ok(record.header()));
+                assert!(length < HEAD_BYTES || header == Ok(Some(without_key(&record))));
                 let truncated = header_in(&record.key, Head::of(bytes));
                 assert!(length > HEADER_BYTES + 100 || truncated.is_err());
             }
         }
         let (record, tombstone) = encoded(Body::Tombstone);
-        assert_eq!(header_in(b"key", Head::of(&tombstone)), Ok(record));
+        assert_eq!(
+            header_in(b"key", Head::of(&tombstone)),
+            Ok(Some(without_key(&record)))
+        );
+        assert_eq!(header_in(b"kez", Head::of(&tombstone)), Ok(None));
         assert!(header_in(b"key", Head::of(&[&tombstone[..], b"v"].concat())).is_err());
     }
 

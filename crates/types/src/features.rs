@@ -31,6 +31,9 @@ impl FeatureLevel {
     /// A large tree writes its changes through to the leaves, and buffers link updates.
     pub const WRITE_THROUGH: FeatureLevel = FeatureLevel(16);
 
+    /// Replies with many elements travel between nodes in RESP.
+    pub const ENCODED_REPLIES: FeatureLevel = FeatureLevel(16);
+
     /// The highest level that this version supports.
     pub const KNOWN: FeatureLevel = FeatureLevel(16);
 }

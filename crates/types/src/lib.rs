@@ -35,6 +35,7 @@ pub mod features;
 pub mod fifo;
 pub mod flush;
 pub mod format;
+pub mod glob;
 pub mod hlc;
 pub mod ids;
 pub mod limits;

@@ -31,6 +31,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -369,15 +370,38 @@ impl Record {
     /// # Errors
     /// For bytes that no [`Record::encode`] wrote, and for keys or values beyond their limits.
     pub fn decode(mut bytes: Bytes) -> Result<Record, DecodeError> {
-        if bytes.is_empty() {
-            return Err(DecodeError::Truncated("record"));
+        let (mut record, key) = Record::decode_without_key(&bytes)?;
+        if bytes.len() < key.end {
+            return Err(DecodeError::Truncated("record key"));
         }
-        let type_bytes = match bytes[0] {
-            FORMAT_1 => 0,
-            FORMAT_2 => 1,
-            other => return Err(DecodeError::UnknownFormat(other)),
+        bytes.advance(key.start);
+        record.key = bytes.split_to(key.len());
+        if bytes.len() > VALUE_BYTES_MAX {
+            return Err(DecodeError::TooLong("record value"));
+        }
+        match &mut record.body {
+            Body::Value(value) | Body::Collection(_, value) => *value = bytes,
+            Body::Tombstone if bytes.is_empty() => {}
+            Body::Tombstone => return Err(DecodeError::Malformed("tombstone with a value")),
+        }
+        Ok(record)
+    }
+
+    /// Reads what precedes the key in the binary form. Returns the record with an empty key and
+    /// value, and the place of its key, which may lie beyond these bytes.
+    ///
+    /// # Errors
+    /// For bytes that no [`Record::encode`] wrote.
+    #[inline]
+    pub fn decode_without_key(mut bytes: &[u8]) -> Result<(Record, Range<usize>), DecodeError> {
+        let type_bytes = match bytes.first() {
+            None => return Err(DecodeError::Truncated("record")),
+            Some(&FORMAT_1) => 0,
+            Some(&FORMAT_2) => 1,
+            Some(other) => return Err(DecodeError::UnknownFormat(*other)),
         };
-        if bytes.len() < HEADER_BYTES + type_bytes {
+        let key_start = HEADER_BYTES + type_bytes;
+        if bytes.len() < key_start {
             return Err(DecodeError::Truncated("record header"));
         }
         bytes.advance(1);
@@ -396,26 +420,20 @@ impl Record {
         if key_length == 0 || key_length > KEY_BYTES_MAX {
             return Err(DecodeError::Malformed("record key length"));
         }
-        if bytes.len() < key_length {
-            return Err(DecodeError::Truncated("record key"));
-        }
-        let key = bytes.split_to(key_length);
-        if bytes.len() > VALUE_BYTES_MAX {
-            return Err(DecodeError::TooLong("record value"));
-        }
         let body = match (kind, collection) {
-            (Kind::Value, None) => Body::Value(bytes),
-            (Kind::Value, Some(collection)) => Body::Collection(collection, bytes),
-            (Kind::Tombstone, None) if bytes.is_empty() => Body::Tombstone,
+            (Kind::Value, None) => Body::Value(Bytes::new()),
+            (Kind::Value, Some(collection)) => Body::Collection(collection, Bytes::new()),
+            (Kind::Tombstone, None) => Body::Tombstone,
             (Kind::Tombstone, _) => return Err(DecodeError::Malformed("tombstone with a value")),
         };
-        Ok(Record {
-            key,
+        let record = Record {
+            key: Bytes::new(),
             version,
             epoch,
             expires_at_ms,
             body,
-        })
+        };
+        Ok((record, key_start..key_start + key_length))
     }
 }
 

@@ -171,6 +171,7 @@ impl Inner {
             node: NodeId(1),
         };
         let environment = Environment {
+            encodes_replies: false,
             now_ms: NOW_MS + self.elapsed_ms,
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: keyspace.map(|_| ELEMENT_BYTES_MAX),

@@ -144,13 +144,19 @@ impl Leaf {
         })
     }
 
-    /// The offsets of the entries at these positions.
-    pub(super) fn starts(&self, places: Range<usize>) -> impl Iterator<Item = usize> {
-        self.starts
-            .iter()
-            .take(places.end)
-            .skip(places.start)
-            .map(|start| *start as usize)
+    /// The encoded entries at these positions.
+    pub(super) fn entries<'a>(
+        &'a self,
+        page: &'a [u8],
+        places: Range<usize>,
+    ) -> impl Iterator<Item = &'a [u8]> {
+        let start_of = |place| {
+            self.starts
+                .get(place)
+                .map_or(page.len(), |start: &u32| *start as usize)
+        };
+        let places = places.start..places.end.min(self.starts.len());
+        places.map(move |place| &page[start_of(place)..start_of(place + 1)])
     }
 
     /// The number of entries before a sort key, and the offset of the entry that has it.

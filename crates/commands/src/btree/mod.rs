@@ -70,6 +70,7 @@ use entries::Entries;
 pub(crate) use feed::PageFeed;
 use index::{Content, Written};
 pub(crate) use removals::{REBUILT_BYTES_MAX, Removals};
+pub(crate) use scan::Direction;
 pub(crate) use seek::Spot;
 pub(crate) use sorter::Sorter;
 use updates::{Extent, Updates};

@@ -25,6 +25,7 @@
 //!    trees until it is deleted; otherwise a clock that is set back would find it damaged.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::{slot_of, tag_of_slot};
 use mds_types::{Body, Collection, Hlc, NodeId, Version, planted};
 use xxhash_rust::xxh3::xxh3_64;
@@ -102,7 +103,16 @@ const SMALL_CACHE_BYTES: usize = 16 * 1024 * 1024;
 /// default that holds all that Redis packs, with a number or an expiry for each field.
 const SMALL_HASH_FACTOR: usize = 5;
 
+/// A database stores a string in one record up to this many times [`Sizes::whole_bytes_max`].
+const WHOLE_STRING_FACTOR: usize = 16;
+
 impl Sizes {
+    /// The longest string that a database stores in one record. The length, the expiry and the name
+    /// of a longer one are read and changed without its content.
+    pub fn string_record_bytes_max(self) -> usize {
+        (self.whole_bytes_max.saturating_mul(WHOLE_STRING_FACTOR)).min(VALUE_BYTES_MAX)
+    }
+
     /// The same sizes for a node with this cache. Buffering is cheaper than writing through while
     /// most inner pages are cached, so the limit between the two grows with the cache.
     pub fn for_cache(self, cache: &PageCache) -> Sizes {

@@ -33,9 +33,9 @@ const AHEAD: usize = 4;
 /// A reader does not add longer pages to the cache. They hold a single element.
 const KEPT_PAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// A command that only reads adds longer ones too, such as those of a string, until it has read
-/// this much.
-const KEPT_WHOLE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// A command that reads adds longer ones too, such as those of a string, until it has read this
+/// much.
+const KEPT_WHOLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The pages that commands can read, and the names of those that were missing.
 #[derive(Clone, Default)]
@@ -149,6 +149,10 @@ impl Pages {
     /// Adds a copy of a page to the cache if it belongs there, and returns that copy.
     fn keep_read(&self, name: PageName, page: &Page) -> Option<Arc<Page>> {
         let cache = self.cache.as_ref().filter(|_| self.keeps_read_pages)?;
+        self.keep_in(cache, name, page)
+    }
+
+    fn keep_in(&self, cache: &PageCache, name: PageName, page: &Page) -> Option<Arc<Page>> {
         if page.bytes.len() > KEPT_PAGE_BYTES_MAX && self.read_bytes >= KEPT_WHOLE_BYTES_MAX {
             return None;
         }
@@ -161,6 +165,14 @@ impl Pages {
             cache.insert(name, copy.clone());
             copy
         }))
+    }
+
+    fn open_indexed<E: Entry>(&mut self, name: PageName, hash: u64) -> Option<Arc<Page>> {
+        let page = self.open(name, hash)?;
+        match page.index_of::<E>() {
+            Some(_) => Some(page),
+            None => self.index::<E>(name, &page),
+        }
     }
 
     /// Gives a page its index, here and in the cache. None if the page is damaged.
@@ -277,6 +289,17 @@ impl PageReader {
         Some(self.open(name, hash)?.bytes.clone())
     }
 
+    /// As [`PageReader::read`]. A cache before a lender gets the page.
+    pub(crate) fn read_and_keep(&self, name: PageName, hash: u64) -> Option<Bytes> {
+        let pages = &mut *self.0.borrow_mut();
+        let lent = pages.lent;
+        let page = pages.open(name, hash)?;
+        if let Some(cache) = pages.filled_cache().filter(|_| pages.lent > lent) {
+            pages.keep_in(cache, name, &page);
+        }
+        Some(page.bytes.clone())
+    }
+
     /// The concatenation of the pages that `head` lists, of which the first is the longest. All
     /// that are not available are recorded as missing.
     pub(super) fn join(
@@ -324,11 +347,12 @@ impl PageReader {
         {
             return Some(page);
         }
-        let page = pages.open(name, hash)?;
-        match is_indexed(&page) {
-            true => Some(page),
-            false => pages.index::<E>(name, &page),
-        }
+        pages.open_indexed::<E>(name, hash)
+    }
+
+    /// As [`PageReader::read_indexed`], but the page always counts as lent.
+    pub(super) fn open_indexed<E: Entry>(&self, name: PageName, hash: u64) -> Option<Arc<Page>> {
+        self.0.borrow_mut().open_indexed::<E>(name, hash)
     }
 
     /// The page with this name and hash, if the cache has it. It does not count as lent.

@@ -14,44 +14,112 @@ use super::buffer::{Kind, Step};
 use super::index::Content;
 use super::seek::DEPTH_MAX;
 use super::{Entry, INNER_UPDATED, Node, Pages, Tree, overflow};
-use crate::Refusal;
+use crate::encoded::STRING_OVERHEAD_BYTES;
+use crate::{Encoder, OUT_OF_MEMORY, Refusal};
 
-/// A longer range is read from decoded pages, which copies no entry.
-const COPIED_BYTES_MAX: usize = 32 * 1024;
+/// The pages of a longer range count as lent even if they are cached, which bounds its work.
+const SHORT_BYTES_MAX: usize = 32 * 1024;
 
 type Scanned = Result<(), Refusal>;
-
 type Visit<'a> = &'a mut dyn FnMut(&[u8]) -> Scanned;
 
+/// The order in which a range is read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Direction {
+    Forward,
+    Backward,
+}
+
+/// The pages of one scan.
+#[derive(Clone, Copy)]
+struct Scanner<'a> {
+    pages: &'a Pages,
+    is_long: bool,
+    /// The levels that may still follow.
+    depth: usize,
+}
+
 impl<E: Entry> Tree<E> {
+    fn scanner(&self, is_long: bool) -> Scanner<'_> {
+        Scanner {
+            pages: &self.pages,
+            is_long,
+            depth: DEPTH_MAX,
+        }
+    }
+
     /// Visits the entries at these positions in their order, until `visit` fails. The pages that
     /// it reads enter the cache.
     pub(crate) fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Scanned {
-        self.root.scan(&self.pages, places, visit)
+        self.root.scan(self.scanner(false), places, visit)
     }
 
-    /// The entries at these positions. For a short range, no page is decoded.
-    pub(crate) fn read_range(&self, places: Range<usize>) -> impl DoubleEndedIterator<Item = E> {
-        let mut copied = Vec::new();
-        let mut decoded = places.clone();
-        if self.location().is_some() && self.bytes_of(places.len()) <= COPIED_BYTES_MAX {
-            let mut encoded = Vec::with_capacity(self.bytes_of(places.len()));
-            let _ = self.scan(places, &mut |entry| {
-                encoded.extend_from_slice(entry);
-                Ok(())
-            });
-            let mut encoded = Bytes::from(encoded);
-            copied.reserve_exact(decoded.len());
-            copied.extend(std::iter::from_fn(|| E::take(&mut encoded)));
-            decoded = 0..0;
+    /// Copies the entries at these positions into a reply. `add` gets each in its encoded form.
+    ///
+    /// # Errors
+    /// There is no memory for the reply.
+    pub(crate) fn show(
+        &self,
+        places: Range<usize>,
+        direction: Direction,
+        reply: &mut Encoder,
+        add: impl Fn(&mut Encoder, &[u8]) -> Option<()>,
+    ) -> Scanned {
+        let bytes = self.bytes_of(places.len());
+        let reply_bytes = bytes.saturating_add(places.len() * STRING_OVERHEAD_BYTES);
+        if !self.pages.reader.reserve(reply_bytes) {
+            return Err(OUT_OF_MEMORY.into());
         }
-        let decoded = self.range(decoded).map(|(_, entry)| entry.clone());
-        copied.into_iter().chain(decoded)
+        reply.expect(reply_bytes);
+        let scanner = self.scanner(bytes > SHORT_BYTES_MAX);
+        let visit = &mut |entry: &[u8]| {
+            add(reply, entry);
+            Ok(())
+        };
+        match direction {
+            Direction::Forward => self.root.scan(scanner, places, visit),
+            Direction::Backward => self.scan_backward(scanner, places, visit),
+        }
     }
 
-    /// The entry at a position, as [`Tree::read_range`] finds it.
+    /// Scans short ranges from the last to the first, and reverses a copy of each.
+    fn scan_backward(
+        &self,
+        scanner: Scanner<'_>,
+        places: Range<usize>,
+        visit: Visit<'_>,
+    ) -> Scanned {
+        let step = (SHORT_BYTES_MAX / self.bytes_of(1).max(1)).max(1);
+        let mut copied = Vec::with_capacity(self.bytes_of(step.min(places.len())));
+        let mut starts = Vec::with_capacity(step.min(places.len()));
+        let mut end = places.end;
+        while end > places.start && !self.pages.reader.waits() {
+            let start = end.saturating_sub(step).max(places.start);
+            self.root.scan(scanner, start..end, &mut |entry| {
+                starts.push(copied.len());
+                copied.extend_from_slice(entry);
+                Ok(())
+            })?;
+            while let Some(start) = starts.pop() {
+                visit(&copied[start..])?;
+                copied.truncate(start);
+            }
+            end = start;
+        }
+        Ok(())
+    }
+
+    /// The entry at a position. Unless entries are large, no page is decoded.
     pub(crate) fn read_one(&self, place: usize) -> Option<E> {
-        self.read_range(place..place + 1).next()
+        if self.location().is_none() || self.bytes_of(1) > SHORT_BYTES_MAX {
+            return self.get(place).cloned();
+        }
+        let mut found = None;
+        let scanned = self.scan(place..place + 1, &mut |entry| {
+            found = E::take(&mut Bytes::copy_from_slice(entry));
+            Ok(())
+        });
+        scanned.ok().and(found)
     }
 }
 
@@ -68,7 +136,7 @@ fn first_entry<E: Entry>(bytes: &[u8]) -> &[u8] {
 }
 
 impl<E: Entry> Node<E> {
-    fn scan(&self, pages: &Pages, places: Range<usize>, visit: Visit<'_>) -> Scanned {
+    fn scan(&self, scanner: Scanner<'_>, places: Range<usize>, visit: Visit<'_>) -> Scanned {
         let links = match self {
             Node::Inner(links) => links,
             Node::Leaf(leaf) => {
@@ -84,15 +152,13 @@ impl<E: Entry> Node<E> {
             };
             let is_skimmed = link.is_skimmed() && link.updates.is_empty();
             let Some(page) = link.page.filter(|_| is_skimmed) else {
-                link.node(pages).scan(pages, places, visit)?;
+                link.node(scanner.pages).scan(scanner, places, visit)?;
                 continue;
             };
             let buffered = Buffered {
                 steps: link.buffer.steps::<E>(),
                 entry_at: &|start| first_entry::<E>(link.buffer.bytes_from(start)),
-                below: &|places, visit| {
-                    pages.scan::<E>((page, link.hash), places, DEPTH_MAX, visit)
-                },
+                below: &|places, visit| scanner.scan::<E>((page, link.hash), places, visit),
             };
             buffered.scan(places, visit)?;
         }
@@ -100,38 +166,34 @@ impl<E: Entry> Node<E> {
     }
 }
 
-impl Pages {
+impl Scanner<'_> {
     fn scan<E: Entry>(
-        &self,
+        mut self,
         (number, hash): (u64, u64),
         places: Range<usize>,
-        depth: usize,
         visit: Visit<'_>,
     ) -> Scanned {
-        let Some(location) = self
-            .location
-            .as_ref()
-            .filter(|_| depth > 0 && !self.reader.waits())
-        else {
+        let reader = &self.pages.reader;
+        let location = self.pages.location.as_ref();
+        let Some(location) = location.filter(|_| self.depth > 0 && !reader.waits()) else {
             return Ok(());
         };
+        self.depth -= 1;
         if overflow::is_head(number) {
-            return self
-                .node::<E>(number, hash)
-                .unwrap_or_default()
-                .scan(self, places, visit);
+            let node = self.pages.node::<E>(number, hash).unwrap_or_default();
+            return node.scan(self, places, visit);
         }
-        let Some(page) = self
-            .reader
-            .read_indexed::<E>(location.name_of(number), hash)
-        else {
+        let name = location.name_of(number);
+        let page = if self.is_long {
+            reader.open_indexed::<E>(name, hash)
+        } else {
+            reader.read_indexed::<E>(name, hash)
+        };
+        let Some(page) = page else {
             return Ok(());
         };
-        let entry_at = &|start: usize| first_entry::<E>(&page.bytes[start..]);
         match page.index.as_ref().map(|index| &index.content) {
-            Some(Content::Leaf(leaf)) => leaf
-                .starts(places)
-                .try_for_each(|start| visit(entry_at(start))),
+            Some(Content::Leaf(leaf)) => leaf.entries(&page.bytes, places).try_for_each(visit),
             Some(Content::Inner(_)) if page.bytes.first() == Some(&INNER_UPDATED) => {
                 let node = Node::<E>::of_page(&page).unwrap_or_default();
                 node.scan(self, places, visit)
@@ -141,9 +203,9 @@ impl Pages {
                     let link = &child.link;
                     let buffered = Buffered {
                         steps: child.steps,
-                        entry_at,
+                        entry_at: &|start| first_entry::<E>(&page.bytes[start..]),
                         below: &|places, visit| {
-                            self.scan::<E>((link.page, link.hash), places, depth - 1, visit)
+                            self.scan::<E>((link.page, link.hash), places, visit)
                         },
                     };
                     let covered = child.before..child.before.saturating_add(link.entries);
@@ -169,6 +231,19 @@ struct Piece {
 }
 
 impl Buffered<'_, '_> {
+    /// The positions of a range in the page, if no change falls within it.
+    fn shifted(&self, places: &Range<usize>) -> Option<Range<usize>> {
+        let mut start = places.start;
+        for step in self.steps.iter().rev() {
+            if step.place.wrapping_sub(start) < places.len() {
+                return None;
+            }
+            let undone = start.saturating_add_signed(-(step.kind as isize));
+            start = std::hint::select_unpredictable(step.place < start, undone, start);
+        }
+        Some(start..start.saturating_add(places.len()))
+    }
+
     fn pieces(&self, places: Range<usize>) -> Vec<Piece> {
         let mut pieces = vec![Piece { places, then: None }];
         for step in self.steps.iter().rev() {
@@ -195,8 +270,9 @@ impl Buffered<'_, '_> {
     }
 
     fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Scanned {
-        if self.steps.is_empty() {
-            return (self.below)(places, visit);
+        // Most short ranges are only shifted.
+        if let Some(shifted) = self.shifted(&places) {
+            return (self.below)(shifted, visit);
         }
         let pieces = self.pieces(places);
         let mut place = pieces[0].places.start;

@@ -5,6 +5,9 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use bytes::BytesMut;
+
+use super::entries::Entries;
 use super::seek::DEPTH_MAX;
 use super::{Entry, FIRST_GAPS_MAX, Link, Node, PageFeed, Tree, link_to};
 
@@ -67,11 +70,20 @@ impl<E: Entry> Cursor<'_, E> {
 
     /// The entry at a position. None if its page is missing.
     pub(crate) fn get(&mut self, place: usize) -> Option<&E> {
+        let (leaf, place) = self.leaf_at(place)?;
+        leaf.get(place)
+    }
+
+    /// The leaf that has a position, and that position within it. None if its page is missing.
+    fn leaf_at(&mut self, place: usize) -> Option<(&Entries<E>, usize)> {
         if !matches!(self.last(), (Node::Leaf(_), covered) if covered.contains(&place)) {
             self.descend(|links, start| Some(link_to(links, place.checked_sub(start)?)?.0));
         }
         match self.last() {
-            (Node::Leaf(leaf), covered) => leaf.get(place.checked_sub(covered.start)?),
+            (Node::Leaf(leaf), covered) => {
+                let place = place.checked_sub(covered.start)?;
+                (place < leaf.len()).then_some((leaf, place))
+            }
             (Node::Inner(_), _) => None,
         }
     }
@@ -105,9 +117,17 @@ pub(crate) struct Walk<'a, E: Entry> {
     cursor: Cursor<'a, E>,
     places: Range<usize>,
     gaps_left: usize,
+    /// The encoded form of the only entries that it returns.
+    wanted: Option<BytesMut>,
 }
 
 impl<E: Entry> Walk<'_, E> {
+    /// Returns only entries that equal this one, and decodes no others.
+    pub(crate) fn only(mut self, entry: &E) -> Self {
+        entry.put(self.wanted.insert(BytesMut::new()));
+        self
+    }
+
     fn step(&mut self, is_forward: bool) -> Option<(usize, E)> {
         while !self.cursor.feed.is_out_of_memory() {
             let place = if is_forward {
@@ -115,9 +135,26 @@ impl<E: Entry> Walk<'_, E> {
             } else {
                 self.places.next_back()?
             };
-            if let Some(entry) = self.cursor.get(place) {
+            if let Some((leaf, mut within)) = self.cursor.leaf_at(place) {
                 self.gaps_left = usize::MAX;
-                return Some((place, entry.clone()));
+                let start = place - within;
+                let rest = self.places.start.saturating_sub(start)
+                    ..leaf.len().min(self.places.end.saturating_sub(start));
+                if let Some(wanted) = &self.wanted {
+                    let is_wanted = |at: &usize| *leaf.encoded(*at) == wanted[..];
+                    let found = if is_forward {
+                        let found = (within..rest.end).find(is_wanted);
+                        self.places.start = start + found.map_or(rest.end, |at| at + 1);
+                        found
+                    } else {
+                        let found = (rest.start..within + 1).rfind(is_wanted);
+                        self.places.end = start + found.unwrap_or(rest.start);
+                        found
+                    };
+                    let Some(found) = found else { continue };
+                    within = found;
+                }
+                return Some((start + within, leaf.get(within)?.clone()));
             }
             if self.gaps_left == 0 || self.cursor.tree.pages.reader.waits() {
                 break;
@@ -164,6 +201,7 @@ impl<E: Entry> Tree<E> {
             cursor: self.cursor(feed),
             places: places.start..places.end.min(self.len()),
             gaps_left: FIRST_GAPS_MAX,
+            wanted: None,
         }
     }
 

@@ -1,5 +1,7 @@
 //! Scores and other floating-point numbers as text.
 
+use std::io::Write;
+
 /// Whole numbers up to this one are written with all their digits.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
 
@@ -13,6 +15,28 @@ pub fn parse_double(text: &[u8]) -> Option<f64> {
 
 /// The shortest text that is read as this very number, in the form of Redis 7.2.
 pub fn double_text(number: f64) -> String {
+    with_double_text(number, str::to_owned)
+}
+
+/// Calls `take` with the [`double_text`] of a number. Most numbers need no allocation.
+#[inline]
+pub(crate) fn with_double_text<T>(number: f64, take: impl FnOnce(&str) -> T) -> T {
+    let whole = number as i64;
+    if whole != 0 && number.abs() <= WHOLE_MAX && whole as f64 == number {
+        return take(itoa::Buffer::new().format(whole));
+    }
+    // In this range Redis writes a fraction without an exponent, as Rust does.
+    let mut buffer = [0; 32];
+    let mut rest = &mut buffer[..];
+    if (1e-3..1e3).contains(&number.abs()) && write!(rest, "{number}").is_ok() {
+        let unused = rest.len();
+        return take(str::from_utf8(&buffer[..buffer.len() - unused]).unwrap_or_default());
+    }
+    take(&unusual_text(number))
+}
+
+/// The text of a number that is no usual integer.
+fn unusual_text(number: f64) -> String {
     if number.is_nan() {
         return "nan".to_owned();
     }
@@ -21,9 +45,6 @@ pub fn double_text(number: f64) -> String {
     }
     if number == 0.0 {
         return if number.is_sign_negative() { "-0" } else { "0" }.to_owned();
-    }
-    if number.abs() <= WHOLE_MAX && number.trunc() == number {
-        return (number as i64).to_string();
     }
     let scientific = format!("{:e}", number.abs());
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));

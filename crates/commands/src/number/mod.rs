@@ -3,6 +3,7 @@
 mod double;
 mod long_double;
 
+pub(crate) use double::with_double_text;
 pub use double::{double_text, parse_double};
 pub use long_double::LongDouble;
 

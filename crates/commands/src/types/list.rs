@@ -12,13 +12,13 @@ use bytes::{Bytes, BytesMut};
 
 use crate::args::{NOT_NEGATABLE, SYNTAX_ERROR};
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
-use crate::btree::{Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Removals, Tree};
+use crate::btree::{Direction, Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Removals, Tree};
 use crate::call::{Call, Outcome, count_of, places_between};
-use crate::part::{measure_part, part_bytes, put_part, take_part};
+use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::spec::{Spec, commands};
 use crate::types::keys::check_timeout;
 use crate::value::{Data, Form, within_data};
-use crate::{Args, Flags, Refusal, Reply};
+use crate::{Aggregate, Args, Encoder, Flags, Refusal, Reply};
 
 /// A decoded list.
 #[derive(Clone, Debug, Default)]
@@ -149,12 +149,12 @@ impl List {
         (side, count): (Side, usize),
         feed: &'a PageFeed,
     ) -> impl Iterator<Item = usize> {
-        let mut all = self.elements.walk(self.end(side, count), feed);
+        let mut all = (self.elements.walk(self.end(side, count), feed)).only(element);
         let all = std::iter::from_fn(move || match side {
             Side::Left => all.next(),
             Side::Right => all.next_back(),
         });
-        all.filter_map(move |(place, one)| (one == element).then_some(place))
+        all.map(|(place, _)| place)
     }
 
     /// Resolves an index. A negative one counts from the end.
@@ -314,12 +314,17 @@ fn lindex(call: &mut Call<'_>) -> Outcome {
 
 fn lrange(call: &mut Call<'_>) -> Outcome {
     let (first, last) = (call.integer(2)?, call.integer(3)?);
-    let list = call.see::<List>(1)?;
-    let elements = list.iter().flat_map(|list| {
-        let places = places_between(first, last, list.elements.len());
-        list.elements.read_range(places)
-    });
-    Ok(Reply::Array(elements.map(Reply::Bulk).collect()))
+    let mut reply = Encoder::new(Aggregate::Array);
+    if let Some(List { elements }) = call.see::<List>(1)? {
+        let places = places_between(first, last, elements.len());
+        elements.show(
+            places,
+            Direction::Forward,
+            &mut reply,
+            |reply, mut element| read_part(&mut element).map(|element| reply.add(element)),
+        )?;
+    }
+    Ok(call.db.reply(reply))
 }
 
 fn lset(call: &mut Call<'_>) -> Outcome {
@@ -355,8 +360,8 @@ fn lrem(call: &mut Call<'_>) -> Outcome {
         places = (found.next()).map_or(0..0, |last| found.last().unwrap_or(last)..last + 1);
     }
     let mut removals = Removals::default();
-    let found = list.elements.walk(places, &feed);
-    for (place, one) in found.filter(|(_, one)| one == element).take(wanted) {
+    let found = list.elements.walk(places, &feed).only(element);
+    for (place, one) in found.take(wanted) {
         removals.add(place, &one);
     }
     let removed = list.elements.remove_all(removals, &feed);

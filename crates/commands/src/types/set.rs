@@ -16,7 +16,7 @@ use crate::spec::{Spec, commands};
 use crate::types::keys::NUMBERS_MAX;
 use crate::types::overlap::{Members, Operand, Slices, count_common, difference, intersection};
 use crate::value::{Data, Form, within_data};
-use crate::{Args, Change, Refusal, Reply, integer};
+use crate::{Aggregate, Args, Change, Encoder, Refusal, Reply, integer};
 
 /// A decoded set.
 #[derive(Clone, Debug, Default)]
@@ -151,10 +151,6 @@ impl Set {
     }
 }
 
-fn members(set: impl IntoIterator<Item = Bytes>) -> Reply {
-    Reply::Set(set.into_iter().map(Reply::Bulk).collect())
-}
-
 fn sadd(call: &mut Call<'_>) -> Outcome {
     let members = call.rest(2);
     let set = call.fill::<Set>(1)?;
@@ -194,8 +190,11 @@ fn scard(call: &mut Call<'_>) -> Outcome {
 }
 
 fn smembers(call: &mut Call<'_>) -> Outcome {
-    let set = call.see::<Set>(1)?;
-    Ok(members(set.iter().flat_map(|set| set.members().cloned())))
+    let mut reply = Encoder::new(Aggregate::Set);
+    if let Some(set) = call.see::<Set>(1)? {
+        (set.members).show(&mut reply, |reply, member, _| reply.add(member))?;
+    }
+    Ok(call.db.reply(reply))
 }
 
 fn spop(call: &mut Call<'_>) -> Outcome {
@@ -212,7 +211,7 @@ fn spop(call: &mut Call<'_>) -> Outcome {
     }
     Ok(match count {
         None => Reply::bulk_or_nil(taken.pop()),
-        Some(_) => members(taken),
+        Some(_) => call.db.reply(Encoder::of(Aggregate::Set, taken)),
     })
 }
 
@@ -301,7 +300,9 @@ fn combined(
 
 fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
     let feed = call.db.feed();
-    Ok(members(combined(call, operation, call.rest(1), &feed)?.0))
+    let (members, _) = combined(call, operation, call.rest(1), &feed)?;
+    let reply = Encoder::of(Aggregate::Set, members);
+    Ok(call.db.reply(reply))
 }
 
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
@@ -345,7 +346,11 @@ fn sscan(call: &mut Call<'_>) -> Outcome {
     let page = set.map(|set| set.members.scan(scan.cursor, scan.count));
     let (found, next) = page.unwrap_or_default();
     let members = found.into_iter().map(|(member, _)| member);
-    scan.reply(members.filter(|member| scan.takes(member)).cloned(), next)
+    let members = Encoder::of(
+        Aggregate::Array,
+        members.filter(|member| scan.takes(member)),
+    );
+    Scan::reply(call.db.reply(members), next)
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Set:

@@ -59,6 +59,7 @@ impl Listing {
             named: self.unconfirmed.clone(),
             cursor_hash,
             hash_bits: self.hash_bits,
+            pattern: self.asked.pattern.clone(),
         };
         ReplicaRequest::scan(partition, after, limit, Some(Box::new(selection)))
     }
@@ -127,7 +128,9 @@ impl Listing {
             false => self.next.clone(),
         };
 
-        let (mut headers, mut unconfirmed) = (Vec::new(), Vec::new());
+        let mut headers =
+            Vec::with_capacity(pages.first().map_or(0, |(_, page)| page.records.len()));
+        let mut unconfirmed = Vec::new();
         let mut last: Option<&Bytes> = None;
         while let Some(key) = merge.next_key() {
             if !key.starts_with(&self.asked.prefix) || database_of(key) != self.asked.database {
@@ -151,8 +154,11 @@ impl Listing {
             }
             last = Some(key);
         }
-        self.headers.append(&mut headers);
-        self.headers.sort_by(|one, other| one.key.cmp(&other.key));
+        if !self.headers.is_empty() {
+            headers.append(&mut self.headers);
+            headers.sort_by(|one, other| one.key.cmp(&other.key));
+        }
+        self.headers = headers;
         (self.unconfirmed, self.next) = (unconfirmed, next);
         Ok(())
     }

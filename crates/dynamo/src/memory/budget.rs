@@ -180,6 +180,7 @@ mod tests {
             + budget.engine_cache
             + budget.engine_pinned
             + budget.record_cache
+            + mds_storage::large_cache_bytes(budget.record_cache)
             + budget.page_cache
             + budget.decoded_trees
             + 2 * budget.recent_results

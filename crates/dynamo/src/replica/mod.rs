@@ -474,7 +474,7 @@ pub fn is_key(key: &[u8]) -> bool {
 }
 
 fn is_within_limits(selection: &KeySelection) -> bool {
-    selection.prefix.len() <= KEY_BYTES_MAX
+    selection.prefix.len().max(selection.pattern.len()) <= KEY_BYTES_MAX
         && selection.named.len() <= PAGE_RECORDS_MAX as usize
         && selection.named.iter().all(|key| is_key(key))
 }

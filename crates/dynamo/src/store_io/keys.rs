@@ -40,6 +40,7 @@ pub(super) fn answer(reader: &StoreReader, query: &KeysQuery) -> Result<KeysAnsw
         partition,
         prefix: &selection.prefix,
         after: query.after.as_deref(),
+        pattern: &selection.pattern,
     };
     let mut page = KeyPage::default();
     if !selection.named.is_empty() {

@@ -210,6 +210,9 @@ pub struct KeySelection {
     /// The bits of that hash.
     #[prost(uint32, tag = "5")]
     pub hash_bits: u32,
+    /// Unless it is empty, the replica may leave out keys whose names do not match this pattern.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub pattern: Bytes,
 }
 
 /// Answer to [`Scan`].

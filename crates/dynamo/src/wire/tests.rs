@@ -649,6 +649,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
 
 fn one_of_each_of_listings() -> Vec<Message> {
     let selection = KeySelection {
+        pattern: Bytes::new(),
         prefix: "p".into(),
         database: Some(0),
         named: vec!["k".into()],

@@ -136,6 +136,7 @@ impl Answers {
 fn put_reply(reply: &Reply, words: &mut Vec<Bytes>) {
     let count = |count: usize| number(count as u64);
     let (sign, word) = match reply {
+        Reply::Encoded(encoded) => return put_reply(&encoded.decode(), words),
         Reply::Ok => ("+", "OK".into()),
         Reply::Status(text) => ("+", (*text).into()),
         Reply::Line(text) => ("+", text.clone()),

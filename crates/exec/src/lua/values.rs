@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use mds_commands::{Reply, parse_double};
+use mds_commands::{Aggregate, Reply, Token, parse_double};
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::failure::stopped;
@@ -26,6 +26,9 @@ pub(crate) fn to_lua(
     is_resp3: bool,
 ) -> mlua::Result<Value> {
     let bytes = match &reply {
+        Reply::Encoded(encoded) if is_resp3 && encoded.aggregate != Aggregate::Array => {
+            return to_lua(lua, meter, encoded.decode(), is_resp3);
+        }
         Reply::Bulk(bytes) => bytes.len(),
         _ => 0,
     };
@@ -72,6 +75,10 @@ pub(crate) fn to_lua(
         Reply::Shaped(shape, parts) => {
             to_lua(lua, meter, shape.arrange(parts, is_resp3), is_resp3)?
         }
+        Reply::Encoded(encoded) => {
+            let length = encoded.length as usize;
+            Value::Table(list_of_tokens(lua, meter, length, &mut encoded.tokens())?)
+        }
         Reply::Ok => status(b"OK")?,
         Reply::Status(text) => status(text.as_bytes())?,
         Reply::Line(text) => status(&text)?,
@@ -90,6 +97,31 @@ pub(crate) fn to_lua(
             list(both.collect())?
         }
     })
+}
+
+/// A list of the next elements of an encoded reply.
+fn list_of_tokens<'a>(
+    lua: &Lua,
+    meter: &Meter,
+    length: usize,
+    tokens: &mut impl Iterator<Item = Token<'a>>,
+) -> mlua::Result<Table> {
+    let table = lua.create_table_with_capacity(length, 0)?;
+    for index in 1..=length {
+        let value = match tokens.next() {
+            Some(Token::String(string)) => {
+                meter.charge_value(string.len()).map_err(stopped)?;
+                Value::String(lua.create_string(string)?)
+            }
+            Some(Token::Array(length)) => {
+                meter.charge_value(0).map_err(stopped)?;
+                Value::Table(list_of_tokens(lua, meter, length, tokens)?)
+            }
+            None => break,
+        };
+        table.raw_seti(index, value)?;
+    }
+    Ok(table)
 }
 
 /// An error as scripts see it.

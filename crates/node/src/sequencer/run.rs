@@ -663,7 +663,10 @@ impl Run {
             self.answer(Err(error), false);
             return Ok(());
         }
-        if source.may_be_indexed(key) && !planted!(PlainWriteSkipsIndex) {
+        // An execution reads the old record, which a plain write may replace even if it is damaged.
+        let gets_pages = content.bytes() > self.environment.sizes.string_record_bytes_max()
+            && !self.unreadable.contains_key(key);
+        if gets_pages || source.may_be_indexed(key) && !planted!(PlainWriteSkipsIndex) {
             return self.run_programs(source);
         }
         if self.unreadable.contains_key(key) && source.counts(key).is_none() {

@@ -19,6 +19,7 @@ fn page(trio: &mut Trio, node: u64, op: Op) -> (Vec<Bytes>, Option<Bytes>) {
 
 fn listing(trio: &mut Trio, prefix: &str, after: Option<Bytes>, goal: Goal) -> Op {
     Op::Keys(Box::new(KeyListing {
+        pattern: Bytes::new(),
         partition: trio.node(1).core.partition_of(&key("")),
         database: Some(0),
         prefix: key(prefix),

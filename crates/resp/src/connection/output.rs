@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use mds_commands::Reply;
 use mds_node::front::UnencodedOutput;
 
-use crate::reply::{Protocol, encode, put_number};
+use crate::reply::{Protocol, encode, header_of, is_converted, put_number, put_scores};
 
 /// The approximate size of the pieces of a long reply. A shorter reply is encoded whole.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -39,6 +39,8 @@ const ELEMENT_BYTES: usize = 16;
 enum Deferred {
     /// Bytes that are sent as they are.
     Raw(Bytes),
+    /// A chunk of members and scores, which is sent in RESP 3.
+    Scores(Bytes),
     Reply(Reply, Protocol),
     Items(IntoIter<Reply>, Protocol),
     /// With the bytes that precede each pair.
@@ -193,6 +195,12 @@ impl Output {
                         self.deferred.push_front(Deferred::Raw(bytes));
                     }
                 }
+                Deferred::Scores(chunk) => {
+                    let mut converted = BytesMut::with_capacity(chunk.len());
+                    put_scores(&mut converted, &chunk);
+                    self.deferred_bytes = self.deferred_bytes - chunk.len() + converted.len();
+                    self.deferred.push_front(Deferred::Raw(converted.freeze()));
+                }
                 Deferred::Reply(reply, protocol) => self.begin(reply, protocol, room, &mut piece),
                 Deferred::Items(mut items, protocol) => {
                     if let Some(item) = items.next() {
@@ -243,6 +251,18 @@ impl Output {
                 self.deferred_bytes += 2;
                 self.deferred.push_front(Deferred::Raw("\r\n".into()));
                 (b'$', bytes.len(), Deferred::Raw(bytes))
+            }
+            (Reply::Encoded(mut encoded), true) => {
+                let (sign, count) = header_of(&encoded, protocol);
+                let defer = if is_converted(&encoded, protocol) {
+                    Deferred::Scores
+                } else {
+                    Deferred::Raw
+                };
+                for chunk in encoded.chunks.drain(..).rev() {
+                    self.deferred.push_front(defer(chunk));
+                }
+                (sign, count, Deferred::Raw(Bytes::new()))
             }
             (Reply::Push(all), true) if resp3 => items(b'>', all),
             (Reply::Set(all), true) if resp3 => items(b'~', all),

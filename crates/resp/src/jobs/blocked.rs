@@ -100,7 +100,7 @@ impl Blocked {
         };
         let mut words = self.program.words().to_vec();
         for ((place, _), entries) in self.wait.from_now.iter().zip(ends) {
-            words[*place] = match entries {
+            words[*place] = match entries.clone().decoded() {
                 Reply::Array(entries) => match entries.first() {
                     None => Bytes::from_static(b"0-0"),
                     Some(Reply::Array(entry)) => match entry.first() {

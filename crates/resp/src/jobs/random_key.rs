@@ -2,7 +2,8 @@
 //!
 //! An ordered store cannot fetch its nth key. So a front-end remembers how a keyspace divides into
 //! ranges of at most one page, and how many keys each has had. A call draws a range by that number,
-//! reads it, and draws one of its keys.
+//! reads it, and draws one of its keys. In a keyspace of many ranges, each read also draws a
+//! **sample** for later calls, which then only check that their key still exists.
 //!
 //! **Invariants**
 //!
@@ -10,7 +11,9 @@
 //!    has just been read, and nil means that this call has found all ranges empty.
 //! 2. A call first reads ranges of unknown size, up to a limit. So all keys are equally likely from
 //!    the first call on in a small keyspace, and after some calls in a large one.
-//! 3. It then reads the next range in turn, so that those which have grown are noticed.
+//! 3. It then reads the next range in turn, so that those which have grown are noticed. With
+//!    samples, only one call in [`SAMPLE_KEYS`] does.
+//! 4. Each key of a sample is drawn independently, and is used once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -23,7 +26,7 @@ use mds_types::PartitionId;
 use mds_types::random::SplitMix64;
 
 use super::failed;
-use super::walk::{WHOLE_PAGE, keys_op};
+use super::walk::{WHOLE_PAGE, listing};
 use crate::connection::space::Space;
 
 /// The ranges of unknown size that one call reads, at most.
@@ -32,6 +35,13 @@ const EXPLORED_MAX: usize = 256;
 /// The memory of the ranges of a keyspace, at most. It suffices for about 30 million short keys.
 const RANGES_BYTES_MAX: usize = 4 * 1024 * 1024;
 const RANGE_BYTES: usize = 48;
+
+/// A keyspace has samples from so many ranges on.
+const SAMPLED_RANGES_MIN: usize = 4;
+
+/// The keys of a sample, and the memory of all samples of a keyspace, at most.
+const SAMPLE_KEYS: usize = 32;
+const SAMPLES_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A partition, and the key after which a range begins.
 type Start = (u16, Option<Bytes>);
@@ -45,9 +55,52 @@ pub(crate) struct Ranges {
     unknown: BTreeSet<Start>,
     bytes: usize,
     last_in_turn: Start,
+    samples: BTreeMap<Start, Vec<Bytes>>,
+    samples_bytes: usize,
+    /// The calls that may still leave out the range whose turn it is.
+    calls_until_turn: usize,
+}
+
+fn sample_bytes(key: &Bytes) -> usize {
+    RANGE_BYTES + key.len()
 }
 
 impl Ranges {
+    /// Replaces the sample of a range that has these keys.
+    fn set_sample(&mut self, start: &Start, keys: &[Bytes], random: &mut SplitMix64) {
+        let old = self.samples.remove(start).unwrap_or_default();
+        self.samples_bytes -= old.iter().map(sample_bytes).sum::<usize>();
+        let is_sampled = self.sizes.len() >= SAMPLED_RANGES_MIN && self.sizes.contains_key(start);
+        if keys.len() < SAMPLE_KEYS || !is_sampled {
+            return;
+        }
+        let draw = |_| &keys[random.below(keys.len() as u64) as usize];
+        let sample = Vec::from_iter((0..SAMPLE_KEYS).map(draw));
+        let bytes: usize = sample.iter().copied().map(sample_bytes).sum();
+        if self.samples_bytes + bytes <= SAMPLES_BYTES_MAX {
+            self.samples_bytes += bytes;
+            let sample = sample.into_iter().map(|key| Bytes::copy_from_slice(key));
+            self.samples.insert(start.clone(), sample.collect());
+        }
+    }
+
+    fn take_sampled(&mut self, start: &Start) -> Option<Bytes> {
+        let key = self.samples.get_mut(start)?.pop()?;
+        self.samples_bytes -= sample_bytes(&key);
+        Some(key)
+    }
+
+    /// Whether a call has to read the range whose turn it is.
+    fn is_turn_due(&mut self) -> bool {
+        let is_due = self.calls_until_turn == 0 || self.samples_bytes == 0;
+        self.calls_until_turn = if is_due {
+            SAMPLE_KEYS
+        } else {
+            self.calls_until_turn
+        } - 1;
+        is_due && self.sizes.len() > 1
+    }
+
     fn add(&mut self, start: Start) {
         self.bytes += RANGE_BYTES + start.1.as_ref().map_or(0, Bytes::len);
         self.sizes.insert(start.clone(), None);
@@ -60,6 +113,8 @@ impl Ranges {
             && self.sizes.remove(start).is_some()
         {
             self.bytes -= RANGE_BYTES + key.len();
+            while self.take_sampled(start).is_some() {}
+            self.samples.remove(start);
             self.unknown.remove(start);
         }
     }
@@ -145,11 +200,13 @@ impl KeyRanges {
 }
 
 /// Why a range is read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 enum Purpose {
     Explore,
     Refresh,
     Draw,
+    /// Only this key of its sample is read.
+    Check(Bytes),
 }
 
 /// One call.
@@ -197,25 +254,48 @@ impl RandomKey {
     pub(super) fn next_page(&mut self) -> Option<Op> {
         let mut ranges = lock(&self.ranges);
         let may_explore = self.explored < EXPLORED_MAX && ranges.bytes < RANGES_BYTES_MAX;
-        let (start, purpose) = match ranges.unknown.first().filter(|_| may_explore) {
-            Some(start) => (start.clone(), Purpose::Explore),
-            None if !self.is_refreshed && ranges.sizes.len() > 1 => {
+        let (start, purpose) = match ranges.unknown.first().filter(|_| may_explore).cloned() {
+            Some(start) => (start, Purpose::Explore),
+            None if !std::mem::replace(&mut self.is_refreshed, true) && ranges.is_turn_due() => {
                 (ranges.next_in_turn(), Purpose::Refresh)
             }
-            None => (
-                ranges.draw(&mut self.random, &self.found_empty)?,
-                Purpose::Draw,
-            ),
+            None => {
+                let start = ranges.draw(&mut self.random, &self.found_empty)?;
+                let sampled = (!self.is_for_script).then(|| ranges.take_sampled(&start));
+                (
+                    start,
+                    sampled.flatten().map_or(Purpose::Draw, Purpose::Check),
+                )
+            }
         };
+        drop(ranges);
         self.explored += usize::from(purpose == Purpose::Explore);
-        self.is_refreshed |= purpose == Purpose::Refresh;
-        let op = keys_op(PartitionId(start.0), None, start.1.clone(), WHOLE_PAGE);
+        Some(self.read(start, purpose))
+    }
+
+    fn read(&mut self, start: Start, purpose: Purpose) -> Op {
+        let op = match &purpose {
+            Purpose::Check(key) => Op::Get { key: key.clone() },
+            _ => Op::Keys(listing(
+                PartitionId(start.0),
+                None,
+                start.1.clone(),
+                WHOLE_PAGE,
+            )),
+        };
         self.reading = Some((start, purpose));
-        Some(op)
+        op
     }
 
     pub(super) fn on_done(&mut self, result: Result<Outcome, RequestError>) -> Option<Op> {
         let (start, purpose) = self.reading.take()?;
+        if let Purpose::Check(key) = purpose {
+            let Ok(Outcome::Read { value: Some(_), .. }) = result else {
+                return Some(self.read(start, Purpose::Draw));
+            };
+            self.reply = Reply::Bulk(key);
+            return None;
+        }
         let Ok(Outcome::Page { records, next }) = result else {
             self.reply = failed(result);
             return None;
@@ -224,6 +304,7 @@ impl RandomKey {
         let mut ranges = lock(&self.ranges);
         let known_ranges = ranges.sizes.len();
         ranges.learn(&start, &mut keys, next);
+        ranges.set_sample(&start, &keys, &mut self.random);
         // The page of a range that has grown has only its first keys.
         let has_grown = ranges.sizes.len() > known_ranges && self.explored < EXPLORED_MAX;
         let is_final = purpose == Purpose::Draw && !has_grown;

@@ -9,7 +9,7 @@ use mds_node::listing::{CursorName, Goal, hash_bits, key_hash};
 use mds_types::{PartitionId, Record};
 
 use super::failed;
-use super::walk::{PAGE_RECORDS, keys_op};
+use super::walk::{LONG_PAGE_RECORDS, PAGE_RECORDS, listing};
 use crate::jobs::cursors::Position;
 
 /// Pages that one `SCAN` reads at most: in an empty cluster it still returns soon, with a cursor.
@@ -76,7 +76,7 @@ impl Scan {
     fn limit(&self) -> u32 {
         // At most `SCAN_RECORDS_MAX`, which fits.
         let missing = self.count.saturating_sub(self.seen) as u32;
-        missing.clamp(self.limit_min, PAGE_RECORDS)
+        missing.clamp(self.limit_min, LONG_PAGE_RECORDS)
     }
 
     fn is_over(&self) -> bool {
@@ -103,7 +103,12 @@ impl Scan {
                 is_cursor: true,
             },
         };
-        keys_op(partition, self.pattern.as_ref(), self.after.clone(), goal)
+        Op::Keys(listing(
+            partition,
+            self.pattern.as_ref(),
+            self.after.clone(),
+            goal,
+        ))
     }
 
     pub(super) fn on_done(&mut self, result: Result<Outcome, RequestError>) -> Option<Op> {

@@ -262,6 +262,7 @@ impl Snapshot {
     pub(crate) fn evaluate(&self, store: Option<Arc<dyn LocalStore>>) -> Evaluated {
         let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, self.seed);
         db.set_assembled_bytes_max(self.bytes_max());
+        db.allow_encoded_replies();
         for (key, found) in self.keys.iter().zip(&self.found) {
             db.place(key.clone(), found.clone());
         }

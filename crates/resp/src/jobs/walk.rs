@@ -12,6 +12,7 @@ use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
 use mds_node::listing::{Goal, KeyListing};
 use mds_types::database::{BASE_DATABASES, before_keys, behind_keys};
+use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::slot_of;
 use mds_types::{Census, PartitionId, Record};
 
@@ -24,26 +25,30 @@ pub const WALK_IN_FLIGHT_MAX: u32 = 8;
 pub const KEYS_MAX: usize = 1_000_000;
 /// Records asked for at once.
 pub(super) const PAGE_RECORDS: u32 = 512;
+/// The keys that are asked for at once, if the client waits for at least as many.
+pub(super) const LONG_PAGE_RECORDS: u32 = 4_000;
+
 /// So many keys, of which the last does not become a cursor.
 pub(super) const WHOLE_PAGE: Goal = Goal::Page {
     limit: PAGE_RECORDS,
     is_cursor: false,
 };
 
-/// A request for those of a client's keys that begin as a pattern does.
-pub(super) fn keys_op(
+/// A listing of those of a client's keys that begin as a pattern does.
+pub(super) fn listing(
     partition: PartitionId,
     pattern: Option<&Bytes>,
     after: Option<Bytes>,
     goal: Goal,
-) -> Op {
-    Op::Keys(Box::new(KeyListing {
+) -> Box<KeyListing> {
+    Box::new(KeyListing {
         partition,
         database: None,
-        prefix: pattern.map_or_else(Bytes::new, |it| glob::literal_prefix(it).into()),
+        prefix: pattern.map_or_else(Bytes::new, |pattern| glob::literal_prefix(pattern).into()),
+        pattern: Bytes::new(),
         after,
         goal,
-    }))
+    })
 }
 
 /// Whether a page from the start of a database proves that it has neither keys nor indexes.
@@ -175,9 +180,17 @@ impl Walk {
             },
             &WalkKind::SequencedFlush { flushall } => Op::Flush { database, flushall },
             WalkKind::Keys(pattern) => {
-                keys_op(lane.partition, Some(pattern), lane.next.take(), WHOLE_PAGE)
+                let goal = Goal::Page {
+                    limit: LONG_PAGE_RECORDS,
+                    is_cursor: false,
+                };
+                let mut listing = listing(lane.partition, Some(pattern), lane.next.take(), goal);
+                if pattern.len() <= KEY_BYTES_MAX {
+                    listing.pattern = pattern.clone();
+                }
+                Op::Keys(listing)
             }
-            _ => keys_op(lane.partition, None, lane.next.take(), WHOLE_PAGE),
+            _ => Op::Keys(listing(lane.partition, None, lane.next.take(), WHOLE_PAGE)),
         }
     }
 

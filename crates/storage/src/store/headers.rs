@@ -24,19 +24,30 @@ const PAGE_NUMBER_BYTES: usize = 8;
 const SEEK_COST: usize = 4 * 1024;
 
 /// A record of the engine.
-pub(super) struct Visited {
-    /// See [`Record::header`].
-    pub(super) header: Record,
+pub(super) struct Visited<'a> {
+    pub(super) key: &'a [u8],
+    /// The record with an empty key and value.
+    pub(super) record: Record,
     /// The approximate cost of reading it, in bytes.
     pub(super) cost: usize,
     /// If it is a page, the smallest key after its tree. The visit goes on there.
     pub(super) tree_end: Option<Bytes>,
 }
 
-fn tree_end(header: &Record) -> Option<Bytes> {
-    let is_in_tree = header.collection() == Some(Collection::Page)
-        && client_name(&header.key).len() == TREE_NAME_BYTES + PAGE_NUMBER_BYTES;
-    is_in_tree.then(|| behind_prefix(&header.key[..header.key.len() - PAGE_NUMBER_BYTES]))?
+impl Visited<'_> {
+    /// See [`Record::header`].
+    pub(super) fn into_header(self) -> Record {
+        Record {
+            key: Bytes::copy_from_slice(self.key),
+            ..self.record
+        }
+    }
+}
+
+fn tree_end(key: &[u8], record: &Record) -> Option<Bytes> {
+    let is_in_tree = record.collection() == Some(Collection::Page)
+        && client_name(key).len() == TREE_NAME_BYTES + PAGE_NUMBER_BYTES;
+    is_in_tree.then(|| behind_prefix(&key[..key.len() - PAGE_NUMBER_BYTES]))?
 }
 
 fn without_prefix(engine_key: &[u8]) -> &[u8] {
@@ -50,26 +61,27 @@ impl StoreReader {
         &self,
         partition: PartitionId,
         (from, to): (Bytes, &[u8]),
-        mut visitor: impl FnMut(Visited) -> bool,
+        mut visitor: impl FnMut(Visited<'_>) -> bool,
     ) -> Result<(), StoreError> {
         let mut next = Some(from);
         while let Some(from) = next.take().filter(|from| **from < *to) {
             let mut failure = None;
             let mut visit = |key: &[u8], head: Head<'_>| {
                 let key = without_prefix(key);
-                let header = match self.shared.check_decoded(key, stored::header_in(key, head)) {
-                    Ok(header) => header,
-                    Err(error) => {
-                        failure = Some(error);
+                let record = match stored::header_in(key, head) {
+                    Ok(Some(record)) => record,
+                    other => {
+                        failure = Some(self.shared.damaged_record(key, other.err()));
                         return false;
                     }
                 };
-                let tree_end = tree_end(&header);
+                let tree_end = tree_end(key, &record);
                 let seek =
                     (tree_end.as_ref()).map(|end| engine_key(partition, Keyspace::Eventual, end));
                 let cost = RECORD_COST + head.bytes.len() + seek.as_ref().map_or(0, |_| SEEK_COST);
                 let goes_on = visitor(Visited {
-                    header,
+                    key,
+                    record,
                     cost,
                     tree_end,
                 });

@@ -14,7 +14,8 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use mds_types::{PartitionId, Record};
+use mds_types::database::client_name;
+use mds_types::{Body, Epoch, PartitionId, Record, Version, glob};
 
 use super::headers::Visited;
 use super::skips::{RECORD_COST, SKIPPED_COST_MIN, Skip, successor};
@@ -40,9 +41,15 @@ pub struct KeySpan<'a> {
     pub prefix: &'a [u8],
     /// Only keys after this one.
     pub after: Option<&'a [u8]>,
+    /// Only keys whose names in their keyspace match this [pattern](glob). Empty: all keys.
+    pub pattern: &'a [u8],
 }
 
 impl KeySpan<'_> {
+    fn matches(&self, key: &[u8]) -> bool {
+        self.pattern.is_empty() || glob::matches(self.pattern, client_name(key))
+    }
+
     /// The smallest key that it may have.
     fn start(&self) -> Bytes {
         let prefix = Bytes::copy_from_slice(self.prefix);
@@ -80,28 +87,21 @@ fn oldest_segment(tables: &Tables) -> u64 {
     oldest.map_or(tables.active.segment(), |table| table.segment())
 }
 
-/// A key that was live in a table, or in the engine.
-enum Found {
-    InTable(Bytes),
-    InEngine(Record),
-}
-
-impl Found {
-    fn key(&self) -> &Bytes {
-        match self {
-            Found::InTable(key) | Found::InEngine(Record { key, .. }) => key,
-        }
+/// Each key up to `end` once, in order. A key of a table comes as a header that is not known yet.
+fn merged(of_tables: Vec<Bytes>, mut found: Vec<Record>, end: Option<&Bytes>) -> Vec<Record> {
+    if !of_tables.is_empty() {
+        found.extend(of_tables.into_iter().map(|key| Record {
+            key,
+            version: Version::default(),
+            epoch: Epoch::default(),
+            expires_at_ms: None,
+            body: Body::Tombstone,
+        }));
+        // The sort is stable, and merges the sorted runs that it finds.
+        found.sort_by(|one, other| one.key.cmp(&other.key));
+        found.dedup_by(|later, first| later.key == first.key);
     }
-}
-
-/// Each key up to `end` once, in order, and with its header if the engine has one.
-fn merged(of_tables: Vec<Bytes>, of_engine: Vec<Record>, end: Option<&Bytes>) -> Vec<Found> {
-    let of_engine = of_engine.into_iter().map(Found::InEngine);
-    let mut found = Vec::from_iter(of_engine.chain(of_tables.into_iter().map(Found::InTable)));
-    // The sort is stable, and merges the sorted runs that it finds.
-    found.sort_by(|one, other| one.key().cmp(other.key()));
-    found.dedup_by(|later, first| later.key() == first.key());
-    found.truncate(found.partition_point(|one| end.is_none_or(|end| one.key() <= end)));
+    found.truncate(found.partition_point(|one| end.is_none_or(|end| one.key <= end)));
     found
 }
 
@@ -118,21 +118,22 @@ struct EnginePass {
 
 impl EnginePass {
     /// Returns whether the pass goes on: it has neither enough keys, nor has it cost enough.
-    fn take(&mut self, visited: Visited, limit: usize) -> bool {
-        let header = &visited.header;
-        let is_live = is_live_key(&visited.header);
+    fn take(&mut self, visited: Visited<'_>, span: KeySpan<'_>, limit: usize) -> bool {
+        let key = visited.key;
         self.cost += visited.cost;
-        if self.page.headers.len() + usize::from(is_live) >= limit || self.cost >= PAGE_COST_MAX {
-            self.page.end = Some(header.key.clone());
-        }
-        if is_live {
+        if is_live_key(&visited.record) {
             self.end_gap();
-            self.page.headers.push(visited.header);
+            if span.matches(key) {
+                self.page.headers.push(visited.into_header());
+            }
         } else if let Some(tree_end) = &visited.tree_end {
-            self.extend_gap(&header.key, tree_end, visited.cost);
+            self.extend_gap(key, tree_end, visited.cost);
         } else {
-            self.extend_gap(&header.key, &header.key, visited.cost);
+            self.extend_gap(key, key, visited.cost);
             self.gap_end.push(0);
+        }
+        if self.page.headers.len() >= limit || self.cost >= PAGE_COST_MAX {
+            self.page.end = Some(Bytes::copy_from_slice(key));
         }
         self.page.end.is_none()
     }
@@ -172,6 +173,7 @@ impl StoreReader {
         loop {
             let after = page.end.as_deref().or(span.after);
             let step = self.key_step(KeySpan { after, ..span }, step_keys, &mut cost)?;
+            page.headers.reserve(step.headers.len());
             for header in step.headers.into_iter().filter(is_wanted) {
                 bytes += header.encoded_len();
                 page.headers.push(header);
@@ -199,7 +201,7 @@ impl StoreReader {
             let from = engine_key(partition, Keyspace::Eventual, key);
             let to = successor(&from);
             self.visit_headers(partition, (from, &to), |visited| {
-                found = Some(visited.header);
+                found = Some(visited.into_header());
                 false
             })?;
             Ok(found)
@@ -226,13 +228,13 @@ impl StoreReader {
         let mut cost = 0;
         let mut last = None;
         self.visit_headers(span.partition, (from, &to), |visited| {
-            let key = visited.header.key;
+            let key = visited.key;
             cost += visited.cost;
-            if tables_end.as_ref().is_some_and(|end| key > end) {
+            if tables_end.as_deref().is_some_and(|end| key > end) {
                 return false;
             }
-            if is_it(&key) || cost >= PAGE_COST_MAX {
-                last = Some(key);
+            if is_it(key) || cost >= PAGE_COST_MAX {
+                last = Some(Bytes::copy_from_slice(key));
             }
             last.is_none()
         })?;
@@ -272,27 +274,35 @@ impl StoreReader {
     ) -> Result<KeyPage, StoreError> {
         self.shared.check_sound()?;
         let oldest = oldest_segment(&self.shared.tables.read());
-        let (of_tables, tables_end) = self.table_keys(span, Table::live_keys, limit);
+        let (mut of_tables, tables_end) = self.table_keys(span, Table::live_keys, limit);
         let of_engine = self.engine_keys(span, tables_end.as_deref(), limit, cost)?;
         *cost += RECORD_COST * of_tables.len();
         let end = earlier(of_engine.end, tables_end);
-        let found = merged(of_tables, of_engine.headers, end.as_ref());
+        of_tables.retain(|key| span.matches(key));
+        let mut headers = merged(of_tables, of_engine.headers, end.as_ref());
+
         let (entries, has_flushed) = {
             let tables = self.shared.tables.read();
-            let entries = Vec::from_iter(found.iter().map(|one| tables.get(one.key()).cloned()));
+            let entry_of =
+                |(at, header): (usize, &Record)| Some((at, tables.get(&header.key)?.clone()));
+            let entries = Vec::from_iter(headers.iter().enumerate().filter_map(entry_of));
             (entries, oldest_segment(&tables) != oldest)
         };
-        let mut headers = Vec::with_capacity(found.len());
-        for (found, entry) in found.into_iter().zip(entries) {
-            headers.extend(match (entry, found) {
-                (Some(entry), _) if entry.is_live_key => Some(self.shared.decode(&entry)?.header()),
-                (Some(_), _) => None,
+        let mut entries = entries.into_iter().peekable();
+        for (at, header) in headers.iter_mut().enumerate() {
+            let newest = match entries.next_if(|(other, _)| *other == at) {
+                Some((_, entry)) if entry.is_live_key => Some(self.shared.decode(&entry)?.header()),
+                Some(_) => None,
                 // The table that is gone may have had a newer record than the engine showed.
-                (None, found) if has_flushed => self.header(found.key())?.filter(is_live_key),
-                (None, Found::InEngine(header)) => Some(header),
-                (None, Found::InTable(_)) => None,
-            });
+                None if has_flushed => self.header(&header.key)?,
+                None => continue,
+            };
+            match newest {
+                Some(newest) => *header = newest,
+                None => header.body = Body::Tombstone,
+            }
         }
+        headers.retain(is_live_key);
         Ok(KeyPage { headers, end })
     }
 
@@ -317,7 +327,7 @@ impl StoreReader {
             let skip = skip.filter(|skip| span.engine_key(&skip.start) < end);
             let to = (skip.as_ref()).map_or(end.clone(), |skip| span.engine_key(&skip.start));
             let range = (span.engine_key(&from), &to[..]);
-            self.visit_headers(partition, range, |visited| pass.take(visited, limit))?;
+            self.visit_headers(partition, range, |visited| pass.take(visited, span, limit))?;
             let Some(skip) = skip.filter(|_| pass.page.end.is_none()) else {
                 break;
             };

@@ -33,9 +33,9 @@ impl StoreReader {
         StoreReader { shared }
     }
 
-    /// The record cache.
-    pub fn cache(&self) -> &dyn mds_types::cache::Resizable {
-        &self.shared.cache
+    /// The caches of short and of large records.
+    pub fn caches(&self) -> [&dyn mds_types::cache::Resizable; 2] {
+        [&self.shared.cache, &self.shared.cache.large]
     }
 
     /// The newest record of a key, tombstones included. May read the disk.

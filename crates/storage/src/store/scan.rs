@@ -135,12 +135,11 @@ impl StoreReader {
     ) -> Result<(Vec<Record>, bool), StoreError> {
         let ticket = self.shared.cache.ticket();
         let (records, has_more) = self.scan_page(partition, after, limit, bytes_max)?;
-        let mut encoded = Vec::new();
         for record in records.iter().filter(|record| is_wanted(record)) {
             if self.shared.tables.read().get(&record.key).is_none() {
-                encoded.clear();
+                let mut encoded = Vec::with_capacity(record.encoded_len());
                 record.encode(&mut encoded);
-                (self.shared.cache).fill(ticket, partition, &record.key, &encoded);
+                (self.shared.cache).fill(ticket, partition, &record.key, &encoded.into());
             }
         }
         Ok((records, has_more))

@@ -1,5 +1,6 @@
 //! What writer, readers and flusher share.
 
+use std::convert::Infallible;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -411,14 +412,22 @@ impl Shared {
         key: &[u8],
         decoded: Result<Record, DecodeError>,
     ) -> Result<Record, StoreError> {
-        let file = || format!("engine {}", self.engine.name());
-        let error = match decoded {
-            Ok(record) if record.key == key => return Ok(record),
-            Ok(_) => StoreError::corrupt(file(), 0, "a record is stored under the wrong key"),
-            Err(error) => StoreError::record(&file(), 0, error),
+        match decoded {
+            Ok(record) if record.key == key => Ok(record),
+            other => Err(self.damaged_record(key, other.err())),
+        }
+    }
+
+    /// Notes that the engine's value of a key cannot be decoded, or else is that of another key.
+    pub(super) fn damaged_record(&self, key: &[u8], cause: Option<DecodeError>) -> StoreError {
+        let file = format!("engine {}", self.engine.name());
+        let error = match cause {
+            None => StoreError::corrupt(file, 0, "a record is stored under the wrong key"),
+            Some(cause) => StoreError::record(&file, 0, cause),
         };
         let partition = partition_of(key, self.options.partition_count);
-        self.noting_damage(Some(partition), Err(error))
+        let Err(error) = self.noting_damage::<Infallible>(Some(partition), Err(error));
+        error
     }
 
     /// Reads a table's entry. It was valid when it went in, so a failure is broken memory.

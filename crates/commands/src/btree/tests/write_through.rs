@@ -120,9 +120,12 @@ fn check(stored: &Stored, model: &Model, random: &mut SplitMix64) -> Option<()> 
     }
     let start = random.below(entries.len() as u64 + 1) as usize;
     let places = start..entries.len().min(start + 30);
-    let is_read = tree
-        .read_range(places.clone())
-        .eq(entries[places].iter().cloned());
+    let mut read = Vec::new();
+    let scanned = tree.scan(places.clone(), &mut |entry| {
+        read.extend(Entry::take(&mut Bytes::copy_from_slice(entry)));
+        Ok(())
+    });
+    let is_read = scanned.is_ok() && entries[places] == read;
     (is_read && tree.iter().eq(&entries) && !tree.is_short_of_pages()).then_some(())
 }
 

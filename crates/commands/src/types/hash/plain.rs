@@ -8,7 +8,7 @@ use crate::args::{NOT_A_FLOAT, SYNTAX_ERROR};
 use crate::call::{Call, Draw, Outcome, Scan};
 use crate::call::{count_of, flag};
 use crate::spec::{Spec, commands};
-use crate::{Args, LongDouble, Reply, integer};
+use crate::{Aggregate, Args, Encoder, LongDouble, Reply, integer};
 
 fn put_all(call: &mut Call<'_>) -> Result<usize, crate::Refusal> {
     if !call.len().is_multiple_of(2) {
@@ -57,26 +57,37 @@ fn hmget(call: &mut Call<'_>) -> Outcome {
     Ok(Reply::Array(fields.iter().map(value).collect()))
 }
 
+/// The reply with all fields. `add` gets each name and value.
+fn show(
+    call: &mut Call<'_>,
+    aggregate: Aggregate,
+    add: impl Fn(&mut Encoder, &[u8], &[u8]),
+) -> Outcome {
+    let mut reply = Encoder::new(aggregate);
+    if let Some(hash) = call.see::<Hash>(1)? {
+        // The order is that of `Hash::iter`.
+        for field in hash
+            .expiring
+            .iter()
+            .flat_map(|fields| fields.live(hash.now_ms))
+        {
+            add(&mut reply, &field.name, &field.value);
+        }
+        hash.persistent.show(&mut reply, add)?;
+    }
+    Ok(call.db.reply(reply))
+}
+
 fn hgetall(call: &mut Call<'_>) -> Outcome {
-    let hash = call.see::<Hash>(1)?;
-    let fields = hash.iter().flat_map(|hash| hash.iter());
-    let pairs = fields.map(|(field, value, _)| (field.clone(), value.clone()));
-    let pairs = pairs.map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value)));
-    Ok(Reply::Map(pairs.collect()))
+    show(call, Aggregate::Map, Encoder::add_pair)
 }
 
 fn hkeys(call: &mut Call<'_>) -> Outcome {
-    let hash = call.see::<Hash>(1)?;
-    let fields = hash.iter().flat_map(|hash| hash.iter());
-    let fields = fields.map(|(field, ..)| field);
-    Ok(Reply::Array(fields.cloned().map(Reply::Bulk).collect()))
+    show(call, Aggregate::Array, |reply, name, _| reply.add(name))
 }
 
 fn hvals(call: &mut Call<'_>) -> Outcome {
-    let hash = call.see::<Hash>(1)?;
-    let values = hash.iter().flat_map(|hash| hash.iter());
-    let values = values.map(|(_, value, _)| value);
-    Ok(Reply::Array(values.cloned().map(Reply::Bulk).collect()))
+    show(call, Aggregate::Array, |reply, _, value| reply.add(value))
 }
 
 fn hlen(call: &mut Call<'_>) -> Outcome {
@@ -167,7 +178,8 @@ fn hscan(call: &mut Call<'_>) -> Outcome {
     let fields = fields.into_iter().filter(|(field, _)| scan.takes(field));
     let both =
         fields.flat_map(|(field, value)| [Some(field.clone()), scan.has_values.then_some(value)]);
-    scan.reply(both.flatten(), next)
+    let elements = Encoder::of(Aggregate::Array, both.flatten());
+    Scan::reply(call.db.reply(elements), next)
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Hash:

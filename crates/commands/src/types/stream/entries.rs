@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use super::deletion::References;
 use super::producers::Identity;
-use super::{Id, Stream, entry_reply};
+use super::{Id, Stream};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
-use crate::btree::{MANY_ENTRIES_MIN, PageFeed};
+use crate::btree::{Direction, MANY_ENTRIES_MIN, PageFeed};
 use crate::call::{Call, Outcome, count_of};
 use crate::options::XREAD;
 use crate::spec::{Spec, commands};
+use crate::types::zset::range::window;
 use crate::{Args, Flags, Refusal, Reply, integer};
 
 /// Approximate trimming removes blocks of so many entries, or of fewer that have so many bytes.
@@ -324,12 +325,14 @@ fn range(call: &mut Call<'_>, is_reversed: bool) -> Outcome {
     if first > last {
         return Ok(Reply::Array(Vec::new()));
     }
-    let entries = stream.between(first, last);
-    let reply = |(id, fields): &(Id, Vec<Bytes>)| entry_reply(*id, fields);
-    Ok(Reply::Array(match is_reversed {
-        true => entries.rev().take(count).map(reply).collect(),
-        false => entries.take(count).map(reply).collect(),
-    }))
+    let places = window(stream.places_between(first, last), (0, count), is_reversed);
+    let direction = if is_reversed {
+        Direction::Backward
+    } else {
+        Direction::Forward
+    };
+    let reply = stream.show(places, direction)?;
+    Ok(call.db.reply(reply))
 }
 
 fn xrange(call: &mut Call<'_>) -> Outcome {
@@ -527,12 +530,10 @@ fn xread(call: &mut Call<'_>) -> Outcome {
         let Some(stream) = call.db.see::<Stream>(key)? else {
             continue;
         };
-        let entries = stream.behind(after).take(reading.count);
-        let entries: Vec<Reply> = entries
-            .map(|(id, fields)| entry_reply(*id, fields))
-            .collect();
+        let places = window(stream.places_behind(after), (0, reading.count), false);
+        let entries = stream.show(places, Direction::Forward)?;
         if !entries.is_empty() {
-            read.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
+            read.push((Reply::Bulk(key.clone()), call.db.reply(entries)));
         }
     }
     Ok(read_reply(read))

@@ -28,23 +28,29 @@ pub(crate) mod replicated;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use self::consumers::{Consumer, Consumers};
 use self::pending::{Pending, PendingList};
 use self::producers::Producers;
-use crate::Reply;
 use crate::btree::pages::{Location, Opened, PageWriter, TREES_MAX, paged, whole};
-use crate::btree::{Entry, PageFeed, Profile, Tree, cmp_numbered};
+use crate::btree::{Direction, Entry, MANY_ENTRIES_MIN, PageFeed, Profile, Tree, cmp_numbered};
+use crate::encoded::STRING_OVERHEAD_BYTES;
 use crate::part::{
-    measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
+    measure_part, number_at, part_bytes, put_number, put_part, read_number, read_part, take_number,
+    take_part,
 };
 use crate::rdb::Id;
 use crate::value::{Data, Form, within_data};
+use crate::{Aggregate, Encoder, Refusal, Reply};
 
 /// The bytes counted for the numbers of an entry, a consumer or a pending entry.
 const NUMBERS_BYTES: usize = 40;
+
+/// The longest text of an ID.
+const ID_TEXT_BYTES_MAX: usize = 41;
 
 /// Stands in the place of the number of groups if the stream has [`Producers`]. No older version
 /// reads it as a valid count.
@@ -200,6 +206,36 @@ struct Group {
 fn entry_reply(id: Id, fields: &[Bytes]) -> Reply {
     let fields = fields.iter().cloned().map(Reply::Bulk);
     Reply::Array(vec![id.reply(), Reply::Array(fields.collect())])
+}
+
+/// As [`entry_reply`], for an encoded entry.
+fn add_entry(reply: &mut Encoder, mut entry: &[u8]) -> Option<()> {
+    let mut id = [0; ID_TEXT_BYTES_MAX];
+    let mut unused = &mut id[..];
+    unused.put_slice(
+        itoa::Buffer::new()
+            .format(read_number(&mut entry)?)
+            .as_bytes(),
+    );
+    unused.put_u8(b'-');
+    unused.put_slice(
+        itoa::Buffer::new()
+            .format(read_number(&mut entry)?)
+            .as_bytes(),
+    );
+    let id_bytes = ID_TEXT_BYTES_MAX - unused.len();
+    let parts = usize::try_from(read_number(&mut entry)?).ok()?;
+    reply.begin(
+        1,
+        id_bytes + entry.len() + (3 + parts) * STRING_OVERHEAD_BYTES,
+    );
+    reply.put_array(2);
+    reply.put_string(&id[..id_bytes]);
+    reply.put_array(parts);
+    for _ in 0..parts {
+        reply.put_string(read_part(&mut entry).unwrap_or_default());
+    }
+    Some(())
 }
 
 impl Form for Stream {
@@ -364,22 +400,43 @@ impl Stream {
         self.entries.first().map_or(Id::ZERO, |(id, _)| *id)
     }
 
-    /// The entries from one id to another.
-    fn between(&self, first: Id, last: Id) -> impl DoubleEndedIterator<Item = &StreamEntry> {
-        let end = last
-            .next()
-            .map(|id| self.entries.count_before(&id.sort_key()));
-        let end = end.unwrap_or(self.entries.len());
-        let places = self.entries.count_before(&first.sort_key())..end;
-        self.entries.range(places).map(|(_, entry)| entry)
+    /// The positions of the entries from one ID to another.
+    fn places_between(&self, first: Id, last: Id) -> Range<usize> {
+        let count_before = |id: Id| self.entries.count_before(&id.sort_key());
+        let start = if first == Id::ZERO {
+            0
+        } else {
+            count_before(first)
+        };
+        start
+            ..last
+                .next()
+                .map_or(self.entries.len(), count_before)
+                .max(start)
+    }
+
+    /// The positions of the entries after an ID.
+    fn places_behind(&self, id: Id) -> Range<usize> {
+        let first = id.next().filter(|_| id < self.last);
+        first.map_or(0..0, |first| self.places_between(first, Id::MAX))
     }
 
     /// The entries after an ID.
     fn behind(&self, id: Id) -> impl Iterator<Item = &StreamEntry> {
-        let first = id.next().filter(|_| id < self.last);
-        first
-            .into_iter()
-            .flat_map(|first| self.between(first, Id::MAX))
+        let entries = self.entries.range(self.places_behind(id));
+        entries.map(|(_, entry)| entry)
+    }
+
+    /// The reply with the entries at these positions.
+    fn show(&self, places: Range<usize>, direction: Direction) -> Result<Encoder, Refusal> {
+        let mut reply = Encoder::new(Aggregate::Array);
+        // The positions are wrong if the search for them has missed a page.
+        let is_known = !self.entries.is_short_of_pages() || places.len() <= MANY_ENTRIES_MIN;
+        if is_known {
+            self.entries
+                .show(places, direction, &mut reply, add_entry)?;
+        }
+        Ok(reply)
     }
 
     /// The entries with their IDs as text.

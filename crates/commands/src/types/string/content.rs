@@ -1,8 +1,9 @@
 //! Reads and changes parts of a string, whether it is plain or [paged](super::paged).
 //!
-//! `SET` stores a plain string if one record can hold it, so that `GET` reads only that. It gets
-//! pages when a command changes a part of it and it is too long to be rewritten for that, or when
-//! its [expiry](crate::types::expire) keeps changing.
+//! `SET` stores a plain string, so that `GET` reads only one record. A string gets pages when a
+//! command changes a part of it and it is too long to be rewritten for that, or when its
+//! [expiry](crate::types::expire) keeps changing. In a database, a
+//! [large](crate::Sizes::string_record_bytes_max) one gets them when it is written.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -136,9 +137,9 @@ impl WorkingSet {
     }
 
     /// The string in pages that suit changes of its parts.
-    pub(super) fn in_pages(&self, content: Content) -> Rc<PagedString> {
+    pub(super) fn in_pages(&self, content: Content, added_bytes: usize) -> Rc<PagedString> {
         match content {
-            Content::Paged(string) if self.is_patchable(&string) => string,
+            Content::Paged(string) if self.is_patchable(&string, added_bytes) => string,
             content => {
                 let mut string = self.new_paged_string();
                 string.write(0, &content.read(0..content.len()));
@@ -148,8 +149,8 @@ impl WorkingSet {
     }
 
     /// Whether a change keeps the pages of a string. Wide leaves are split if one round can do so.
-    fn is_patchable(&self, string: &PagedString) -> bool {
-        !string.has_wide_leaves(self.sizes()) || string.len() > MOVED_BYTES_MAX
+    fn is_patchable(&self, string: &PagedString, added_bytes: usize) -> bool {
+        !string.needs_usual_leaves(self.sizes(), added_bytes) || string.len() > MOVED_BYTES_MAX
     }
 
     /// A whole string as a value, in pages if it is too long for `SET`.
@@ -185,7 +186,7 @@ impl Call<'_> {
                 let is_long = length > self.db.sizes().whole_bytes_max;
                 (is_long, bytes.len() + added)
             }
-            Content::Paged(string) if self.db.is_patchable(string) => (true, added),
+            Content::Paged(string) if self.db.is_patchable(string, added) => (true, added),
             Content::Paged(string) => (true, string.len() + added),
         };
         // One record may be longer than the pages that one Paxos round writes.
@@ -194,7 +195,7 @@ impl Call<'_> {
         let replaced = self.db.replace(key, None);
         let expires_at_ms = replaced.and_then(|value| value.expires_at_ms);
         let data = if is_paged {
-            let mut string = self.db.in_pages(old);
+            let mut string = self.db.in_pages(old, added);
             let edited = Rc::make_mut(&mut string);
             edited.extend_to(length);
             for (offset, part) in parts {

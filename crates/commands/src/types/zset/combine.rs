@@ -173,7 +173,8 @@ fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
     let (entries, with_scores) = combined(call, operation, 1, &feed)?;
     let entries = Sorter::of(entries, &feed);
     feed.reserve_reply(entries.len() * (1 + usize::from(with_scores)), 0)?;
-    Ok(shown(entries.sorted(), with_scores))
+    let reply = shown(entries.sorted(), with_scores);
+    Ok(call.db.reply(reply))
 }
 
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {

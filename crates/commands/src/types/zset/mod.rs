@@ -27,7 +27,7 @@ use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::spec::{Spec, commands};
 use crate::types::keys::PACKED_MAX;
 use crate::value::{Data, Form, within_data};
-use crate::{Args, Refusal, Reply, double_text, parse_double};
+use crate::{Aggregate, Args, Encoder, Refusal, Reply, double_text, parse_double};
 
 /// Members are searched linearly until this many entries have been scanned. Then an index is built.
 const PASSED_MAX: usize = 512;
@@ -122,6 +122,13 @@ impl Entry for Scored {
     }
 }
 
+/// Takes a score and its member off the front.
+#[inline]
+fn read_scored<'a>(rest: &mut &'a [u8]) -> Option<(f64, &'a [u8])> {
+    let score = rest.try_get_f64_le().ok().filter(|score| !score.is_nan())?;
+    Some((score, read_part(rest)?))
+}
+
 fn field(score: f64, member: &Bytes) -> Field {
     Field {
         name: member.clone(),
@@ -146,13 +153,13 @@ impl Form for SortedSet {
                 index: Index::Tree(index),
             });
         }
-        let entries: Tree<Scored> = Tree::take_whole(opened.bytes)?;
-        let is_sorted = entries
-            .iter()
-            .map(|(score, member)| (sort_key_of_score(*score), member))
+        let mut rest = &opened.bytes[..];
+        let is_sorted = std::iter::from_fn(|| read_scored(&mut rest))
+            .map(|(score, member)| (sort_key_of_score(score), member))
             .is_sorted_by(|one, next| one < next);
-        is_sorted.then(|| SortedSet {
-            entries,
+        (is_sorted && rest.is_empty()).then_some(())?;
+        Some(SortedSet {
+            entries: Tree::take_whole(opened.bytes)?,
             ..SortedSet::default()
         })
     }
@@ -235,8 +242,13 @@ impl SortedSet {
     pub(crate) fn score_of(&self, member: &[u8]) -> Option<f64> {
         match &self.index {
             Index::None(_) => {
-                let found = self.entries.iter().find(|(_, other)| other == member);
-                found.map(|(score, _)| *score)
+                let mut found = None;
+                let scanned = self.entries.scan(0..self.entries.len(), &mut |mut entry| {
+                    let entry = read_scored(&mut entry).filter(|(_, other)| *other == member);
+                    found = found.or(entry.map(|(score, _)| score));
+                    Ok(())
+                });
+                scanned.ok().and(found)
             }
             Index::Map(index) => index.get(member).copied(),
             Index::Tree(index) => {
@@ -307,12 +319,20 @@ fn pair((score, member): Scored) -> (Reply, Reply) {
     (Reply::Bulk(member), Reply::double(score))
 }
 
+/// An empty reply for members, optionally with their scores.
+fn members_reply(with_scores: bool) -> Encoder {
+    Encoder::new(if with_scores {
+        Aggregate::Scores
+    } else {
+        Aggregate::Array
+    })
+}
+
 /// A reply of members, optionally with their scores.
-fn shown(entries: impl Iterator<Item = Scored>, with_scores: bool) -> Reply {
-    match with_scores {
-        true => Reply::Pairs(entries.map(pair).collect()),
-        false => Reply::Array(entries.map(|(_, member)| Reply::Bulk(member)).collect()),
-    }
+fn shown(entries: impl Iterator<Item = Scored>, with_scores: bool) -> Encoder {
+    let mut reply = members_reply(with_scores);
+    entries.for_each(|(score, member)| reply.add_member(&member, score));
+    reply
 }
 
 /// The options of `ZADD`.
@@ -533,7 +553,7 @@ fn pop(call: &mut Call<'_>, end: End) -> Outcome {
             let both = taken.into_iter().map(pair);
             Reply::Array(both.flat_map(|(member, score)| [member, score]).collect())
         }
-        Some(_) => Reply::Pairs(taken.into_iter().map(pair).collect()),
+        Some(_) => call.db.reply(shown(taken.into_iter(), true)),
     })
 }
 
@@ -591,7 +611,7 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
     let mut drawn = drawn.into_iter();
     Ok(match words {
         2 => Reply::bulk_or_nil(drawn.next().map(|(_, member)| member)),
-        _ => shown(drawn, with_scores),
+        _ => call.db.reply(shown(drawn, with_scores)),
     })
 }
 
@@ -616,7 +636,7 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
         let text = has_scores.then(|| Bytes::from(double_text(score)));
         std::iter::once(member).chain(text)
     });
-    scan.reply(both, next)
+    Scan::reply(call.db.reply(Encoder::of(Aggregate::Array, both)), next)
 }
 
 /// Parses a score bound. A leading `(` makes it exclusive.

@@ -4,9 +4,9 @@ use std::ops::Range as Places;
 
 use bytes::Bytes;
 
-use super::{End, SortedSet, bound_of, shown, sort_key_of, sort_key_of_score};
+use super::{End, SortedSet, bound_of, members_reply, read_scored, sort_key_of, sort_key_of_score};
 use crate::args::SYNTAX_ERROR;
-use crate::btree::PageFeed;
+use crate::btree::{Direction, PageFeed};
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::spec::{Spec, commands};
 use crate::{Args, Flags};
@@ -249,15 +249,19 @@ fn select<'a>(
 
 fn show(call: &mut Call<'_>, mut options: Options) -> Outcome {
     let feed = call.db.feed();
-    let Some((set, places)) = select(call, 1, &mut options, &feed)? else {
-        return Ok(shown(std::iter::empty(), options.with_scores));
+    let selected = select(call, 1, &mut options, &feed)?;
+    let mut reply = members_reply(options.with_scores);
+    let direction = match options.from {
+        Some(End::Greatest) => Direction::Backward,
+        _ => Direction::Forward,
     };
-    feed.reserve_reply(places.len() * (1 + usize::from(options.with_scores)), 0)?;
-    let found = set.entries.read_range(places);
-    Ok(match options.from {
-        Some(End::Greatest) => shown(found.rev(), options.with_scores),
-        _ => shown(found, options.with_scores),
-    })
+    if let Some((set, places)) = selected {
+        set.entries
+            .show(places, direction, &mut reply, |reply, mut entry| {
+                read_scored(&mut entry).map(|(score, member)| reply.add_member(member, score))
+            })?;
+    }
+    Ok(call.db.reply(reply))
 }
 
 /// The commands whose name selects the kind of range, such as `ZRANGEBYSCORE`.

@@ -184,6 +184,7 @@ pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> 
         },
         shortage: mds_commands::Shortage::Disk,
         databases: cx.view.databases,
+        encodes_replies: cx.view.level >= FeatureLevel::ENCODED_REPLIES,
         growth: match is_short_of_space {
             true => Growth::Refused,
             false => Growth::Allowed,

@@ -96,6 +96,7 @@ fn readers_get_plain_records_in_pages_of_plain_bytes() {
         partition: ONLY,
         prefix: b"",
         after: None,
+        pattern: b"",
     };
     let listed = reader.key_page(span, (99, usize::MAX), &|_| true).unwrap();
     let headers: Vec<Record> = records.iter().map(Record::header).collect();

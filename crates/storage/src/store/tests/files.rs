@@ -152,6 +152,7 @@ fn a_listing_reads_no_blob_file() {
             partition,
             prefix: b"",
             after: None,
+            pattern: b"",
         };
         let page = reader.key_page(span, (99, usize::MAX), &|_| true).unwrap();
         for header in page.headers {

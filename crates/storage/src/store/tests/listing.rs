@@ -86,6 +86,7 @@ impl Listed {
                 partition: ONLY,
                 prefix,
                 after: end.as_deref(),
+                pattern: b"",
             };
             let page = (self.store.reader()).key_page(span, (limit, usize::MAX), &|_| true);
             let page = page.unwrap();
@@ -191,6 +192,7 @@ fn a_listing_reads_one_page_of_each_tree_and_misses_no_key_among_them() {
             partition: ONLY,
             prefix: b"",
             after: None,
+            pattern: b"",
         };
         let found = (listed.store.reader()).find_key(span, &|key| key.ends_with(b"z"));
         assert_eq!(found.unwrap().unwrap(), format!("{database}z"));
@@ -211,6 +213,7 @@ fn a_search_finds_a_deleted_key_in_steps() {
                 partition: ONLY,
                 prefix: b"",
                 after: end.as_deref(),
+                pattern: b"",
             };
             end = listed.store.reader().find_key(span, &is_it).unwrap();
             if end.as_deref().is_none_or(is_it) {

@@ -181,7 +181,7 @@ fn store(
         let patches = differences(before, &new);
         let changed: usize = patches.iter().map(|(_, part)| part.len()).sum();
         if changed <= SMALL_CHANGE_BYTES || matches!(old.content, Content::Paged(_)) {
-            let paged = Content::Paged(call.db.in_pages(old.content));
+            let paged = Content::Paged(call.db.in_pages(old.content, 0));
             call.patch(paged, new.len(), &patches, "pfadd");
             return Ok(());
         }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
-use super::super::bits::ones_in;
 use super::{Change, Link, PagedString, page_number};
 use crate::btree::pages::{Location, PageWriter};
 
@@ -19,32 +18,36 @@ const LEAVES_MAX: usize = 256;
 /// Above this size of the changes in a record, a flush writes any number of leaves.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
 
-/// The typical size of a change without its patches.
-const CHANGE_BYTES: usize = 5;
-
 impl PagedString {
     /// Writes the pages that are due.
     pub(super) fn flush(&mut self, writer: &mut PageWriter<'_>) {
-        // A short string has few leaves, so a small buffer collects enough patches for each.
-        let is_short = self.length <= writer.sizes.whole_bytes_max;
-        let due = self.due_leaves(writer.sizes.late_bytes_max / if is_short { 16 } else { 4 });
+        let due = self.due_leaves(self.patch_bytes_max(writer.sizes));
         if due.is_empty() && self.location.is_none() {
             return;
         }
         let location = writer.location_of(self.location.clone());
         let mut links = BTreeMap::new();
         for index in due {
-            let (page, ones) = self.with_leaf(index, |leaf| {
-                let length = leaf
-                    .iter()
-                    .rposition(|byte| *byte != 0)
-                    .map_or(0, |at| at + 1);
-                (Bytes::copy_from_slice(&leaf[..length]), ones_in(leaf))
-            });
-            let link = self.store((writer, &location), (0, index), page, ones as u64);
-            links.insert(index, link);
-            let held = self.changes.remove(&index).and_then(|change| change.leaf);
+            let held = self
+                .changes
+                .get(&index)
+                .and_then(|change| change.leaf.clone());
             self.leaves_held -= usize::from(held.is_some());
+            let mut page = held.unwrap_or_else(|| self.with_leaf(index, Bytes::copy_from_slice));
+            page.truncate(
+                page.iter()
+                    .rposition(|byte| *byte != 0)
+                    .map_or(0, |at| at + 1),
+            );
+            let gained = self
+                .changes
+                .remove(&index)
+                .map_or(0, |change| change.ones_gained);
+            let ones = self.link(0, index).ones.saturating_add_signed(gained);
+            links.insert(
+                index,
+                self.store((writer, &location), (0, index), page, ones),
+            );
         }
         let last = links.keys().next_back().copied().unwrap_or(0);
         let mut level = 0;
@@ -72,7 +75,7 @@ impl PagedString {
 
     /// The leaves to write, those with the longest patches first.
     fn due_leaves(&self, buffer_bytes_max: usize) -> Vec<u64> {
-        let size = |change: &Change| CHANGE_BYTES + change.patches.len();
+        let size = Change::bytes;
         let mut bytes: usize = self.changes.values().map(size).sum();
         if bytes <= buffer_bytes_max && !self.changes.values().any(|it| it.is_rewritten) {
             return Vec::new();

@@ -30,7 +30,6 @@ mod read;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::limits::STRING_BYTES_MAX;
@@ -50,6 +49,12 @@ const LEAF_BYTES_PER_LINK: usize = 128;
 
 /// A wide leaf is at most this many times as long as a usual one.
 const WIDE_FACTOR: usize = 16;
+
+/// The typical size of a change without its patches.
+const CHANGE_BYTES: usize = 5;
+
+/// An upper bound of what a patch adds to the record besides its bytes.
+const PATCH_BYTES: usize = CHANGE_BYTES + 6;
 
 // Only a damaged record has a shape beyond these.
 const LEAF_BYTES_MAX: usize = 1 << 20;
@@ -82,7 +87,14 @@ struct Change {
     /// The patches had become too long and were dropped, so the page must be written.
     is_rewritten: bool,
     /// The whole leaf, if a command has changed it since the record was decoded.
-    leaf: Option<Rc<Vec<u8>>>,
+    leaf: Option<Bytes>,
+}
+
+impl Change {
+    /// Its approximate size in the record.
+    fn bytes(&self) -> usize {
+        CHANGE_BYTES + self.patches.len()
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -153,17 +165,41 @@ impl PagedString {
     }
 
     /// Fills an empty string. It gets wide leaves of equal size, so that `GET` reads few pages.
-    pub(crate) fn with_wide_leaves(mut self, bytes: &[u8]) -> PagedString {
+    pub(crate) fn with_wide_leaves(mut self, bytes: &Bytes) -> PagedString {
         let most = LEAF_BYTES_MAX.min(WIDE_FACTOR * self.leaf_bytes);
         let leaves = bytes.len().div_ceil(most).max(1);
         self.leaf_bytes = self.leaf_bytes.max(bytes.len().div_ceil(leaves));
-        self.write(0, bytes);
+        self.length = bytes.len();
+        for (index, leaf) in (0..).zip(bytes.chunks(self.leaf_bytes)) {
+            let change = Change {
+                ones_gained: ones_in(leaf),
+                patches: BytesMut::new(),
+                is_rewritten: true,
+                leaf: Some(bytes.slice_ref(leaf)),
+            };
+            self.changes.insert(index, change);
+        }
+        self.leaves_held = self.changes.len();
         self
     }
 
-    /// Whether its leaves are too long for changes of small parts.
-    pub(crate) fn has_wide_leaves(&self, sizes: Sizes) -> bool {
+    /// Whether it should get the usual leaves before so many more bytes are patched. Wide leaves
+    /// stay until a series of small changes would have them rewritten again and again.
+    pub(crate) fn needs_usual_leaves(&self, sizes: Sizes, added_bytes: usize) -> bool {
+        let patched = || self.changes.values().map(Change::bytes).sum::<usize>();
         self.leaf_bytes > usual_leaf_bytes(sizes)
+            && self
+                .changes
+                .values()
+                .any(|change| !change.patches.is_empty())
+            && patched() + added_bytes + PATCH_BYTES > self.patch_bytes_max(sizes)
+    }
+
+    /// The size of the changes in its record above which pages are written.
+    fn patch_bytes_max(&self, sizes: Sizes) -> usize {
+        // A short string has few leaves, so a small buffer collects enough patches for each.
+        let is_short = self.length <= sizes.whole_bytes_max;
+        sizes.late_bytes_max / if is_short { 16 } else { 4 }
     }
 
     /// Reads what [`PagedString::encode`] wrote.
@@ -258,7 +294,8 @@ impl PagedString {
         let ones = ones_in(part);
         let held = self.changes.get_mut(&index).and_then(|it| it.leaf.take());
         let mut leaf = match held {
-            Some(leaf) => leaf,
+            // This copies it only if a savepoint or a command's argument shares it.
+            Some(leaf) => Vec::from(leaf),
             None => {
                 let leaf = self.with_leaf(index, <[u8]>::to_vec);
                 if leaf.is_empty() && ones == 0 {
@@ -266,14 +303,14 @@ impl PagedString {
                 }
                 self.leaves_held += 1;
                 self.reader.spend(|| self.leaf_bytes);
-                Rc::new(leaf)
+                leaf
             }
         };
         let change = self.changes.entry(index).or_default();
         let old = leaf.get(offset..).unwrap_or_default();
         change.ones_gained += ones - ones_in(&old[..part.len().min(old.len())]);
-        overwrite(Rc::make_mut(&mut leaf), offset, part);
-        change.leaf = Some(leaf);
+        overwrite(&mut leaf, offset, part);
+        change.leaf = Some(leaf.into());
         change.is_rewritten |= change.patches.len() + part.len() > self.leaf_bytes / 2;
         if change.is_rewritten {
             change.patches = BytesMut::new();

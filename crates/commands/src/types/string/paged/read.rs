@@ -193,7 +193,7 @@ impl PagedString {
         let link = self.link(level, index);
         let location = self.location.as_ref().filter(|_| link.ones > 0);
         let name = location.map(|it| it.name_of(page_number(level, index)));
-        let page = name.and_then(|name| self.reader.read(name, link.hash));
+        let page = name.and_then(|name| self.reader.read_and_keep(name, link.hash));
         page.unwrap_or_default()
     }
 }

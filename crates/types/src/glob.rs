@@ -15,6 +15,10 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     while pos < text.len() {
         if pattern.get(at) == Some(&b'*') {
             at += 1;
+            if at == pattern.len() {
+                return true;
+            }
+            pos += skipped(&pattern[at..], &text[pos..]);
             retry = Some((at, pos));
             continue;
         }
@@ -28,12 +32,20 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
                     return false;
                 };
                 at = after_star;
-                pos = tried + 1;
+                pos = tried + 1 + skipped(&pattern[at..], &text[tried + 1..]);
                 retry = Some((after_star, pos));
             }
         }
     }
     pattern[at..].iter().all(|&byte| byte == b'*')
+}
+
+/// The bytes at the start of a text at which the rest of a pattern cannot begin.
+fn skipped(pattern: &[u8], text: &[u8]) -> usize {
+    match pattern {
+        [] | [b'*' | b'?' | b'[' | b'\\', ..] => 0,
+        [literal, ..] => text.iter().take_while(|byte| *byte != literal).count(),
+    }
 }
 
 /// The bytes with which every match of a pattern begins, up to [`PREFIX_BYTES_MAX`].
