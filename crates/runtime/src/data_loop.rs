@@ -6,7 +6,7 @@
 //! once: local replies, reads, one batch to the store, one write per peer, one write per client.
 //! Nothing waits *for* a batch, and nothing in a turn waits for a disk: what is not in memory is
 //! read by threads ([`read_thread`]), so that a turn is short and pings are answered whatever
-//! clients ask for.
+//! clients ask for. Between turns, the thread may [sync the WAL](super::store_turns) itself.
 //!
 //! Clients' connections are in [`clients`](super::clients), peers' in [`peers`](super::peers). With
 //! [I/O threads](super::io_threads), those make the system calls for them.
@@ -25,7 +25,6 @@ use mds_node::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag
 use mds_node::front::{Dismissal, Frontend, LocalStore};
 use mds_node::handshake::HelloMaker;
 use mds_node::memory::Memory;
-use mds_node::store_io::StoreBatch;
 use mds_node::{
     Condition, CoreStats, DecodedTrees, Driver as _, GATHERED_MAX, Inquiry, LinkId, Node,
     RingReport, SyncReport,
@@ -36,10 +35,11 @@ use mds_tls::Tls;
 use mds_types::{Hlc, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::task::{JoinHandle, JoinSet, spawn_local};
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::access::Authenticator;
 use super::clients::Client;
+use super::event_loop::{self, LoopTask};
 use super::gather::Gather;
 use super::io_threads::IoThreads;
 use super::outputs::Outputs;
@@ -50,7 +50,8 @@ use super::read_thread::{AnswerQueue, ReadThreads};
 use super::script_threads::{ScriptThreads, WorkDone};
 use super::socket::Socket;
 use super::stop::StopStep;
-use super::store_thread::DoneQueue;
+use super::store_thread::{DoneQueue, OpenedStore};
+use super::store_turns::{BatchSender, StoreTurns};
 use super::{clock, local_store, peers, pipelines};
 use crate::listener::{ClientPort, listener_task};
 use crate::throttle::{RequestThreads, recent_processor_time};
@@ -94,7 +95,7 @@ pub(super) struct Opening {
 /// The store's ends that the data thread uses.
 pub(super) struct AttachedStore {
     pub(super) reader: StoreReader,
-    pub(super) batches: Sender<StoreBatch>,
+    pub(super) batches: BatchSender<OpenedStore>,
     pub(super) marks: Sender<Hlc>,
     pub(super) ledger: Arc<Ledger>,
     pub(super) hints_pending: Vec<(NodeId, u64)>,
@@ -104,7 +105,7 @@ pub(super) struct AttachedStore {
 pub(super) struct OpenStore {
     pub(super) reader: StoreReader,
     pub(super) local: Arc<dyn LocalStore>,
-    pub(super) batches: Sender<StoreBatch>,
+    pub(super) batches: BatchSender<OpenedStore>,
     pub(super) marks: Sender<Hlc>,
     pub(super) reads: ReadThreads,
 }
@@ -196,6 +197,8 @@ pub(super) struct DataLoop {
     /// The writes that this turn has answered, and the reads from clients in the current poll.
     pub(super) writes_answered: Cell<usize>,
     pub(super) client_reads: Cell<usize>,
+    /// The reads of clients and peers since the last batch for the store.
+    pub(super) reads_served: Cell<usize>,
     flush: Notify,
     /// A turn has ended or a client has taken all of its output; for whoever waits for quiet.
     pub(super) turned: Notify,
@@ -226,8 +229,20 @@ pub(super) struct DataLoop {
 ///
 /// # Errors
 /// When a task without which nothing is served has ended.
-pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
+pub(super) fn run_thread(
+    turns: &StoreTurns<OpenedStore>,
+    parts: DataLoopParts,
+) -> std::io::Result<()> {
     parts.requests.join();
+    let done = parts.store_done.clone();
+    let first_task = turns.event_loop.start(move || run(parts));
+    let ended = first_task.and_then(|task| turns.run_loop(task, || done.notify.notify_one()));
+    turns.event_loop.end();
+    ended.unwrap_or(Ok(Ok(()))).map_err(std::io::Error::other)?
+}
+
+/// The first task of the event loop.
+async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     mds_exec::limit_time(recent_processor_time);
     let (run_done, runs_done) = mpsc::unbounded_channel();
     let budget = *parts.memory.budget();
@@ -253,6 +268,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         is_flush_due: Cell::new(false),
         writes_answered: Cell::new(0),
         client_reads: Cell::new(0),
+        reads_served: Cell::new(0),
         flush: Notify::new(),
         turned: Notify::new(),
         judged: Notify::new(),
@@ -275,21 +291,21 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     });
     shared.front.borrow_mut().on_workers(clock::mono_ns);
     let mut essential = JoinSet::new();
-    essential.spawn_local(flush_task(shared.clone()));
-    essential.spawn_local(shared.io_threads.clone().run());
-    essential.spawn_local(timer_task(shared.clone()));
-    essential.spawn_local(store_task(shared.clone(), parts.store_done));
-    essential.spawn_local(read_task(shared.clone()));
-    essential.spawn_local(script_task(shared.clone(), runs_done));
+    essential.spawn(LoopTask::new(flush_task(shared.clone())));
+    essential.spawn(LoopTask::new(shared.io_threads.clone().run()));
+    essential.spawn(LoopTask::new(timer_task(shared.clone())));
+    essential.spawn(LoopTask::new(store_task(shared.clone(), parts.store_done)));
+    essential.spawn(LoopTask::new(read_task(shared.clone())));
+    essential.spawn(LoopTask::new(script_task(shared.clone(), runs_done)));
     shared.health.lock().closed_ports = parts.clients.len();
     for port in parts.clients {
         let may_open = parts.may_open.clone();
-        essential.spawn_local(listener_task(
+        essential.spawn(LoopTask::new(listener_task(
             shared.clone(),
             port,
             parts.clients_max,
             may_open,
-        ));
+        )));
     }
     drop(parts.may_open);
     shared.spawn(leave_task(shared.clone(), parts.leaving));
@@ -357,7 +373,7 @@ impl DataLoop {
         task: impl Future<Output = ()> + 'static,
     ) -> JoinHandle<()> {
         let alarm = Alarm(self.clone());
-        spawn_local(async move {
+        event_loop::spawn(async move {
             let _alarm = alarm;
             task.await;
         })

@@ -20,6 +20,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::data_loop::{AttachedStore, Opening};
 use super::{NodeConfig, NodeError, StoreThread, spawn_thread, store_thread};
+use crate::store_turns::{BatchSender, StoreTurns};
 use crate::throttle::RequestThreads;
 
 pub(super) struct Opened {
@@ -89,6 +90,7 @@ pub(super) struct StoreOpener {
     pub(super) disk_reserve_bytes: u64,
     pub(super) hints: HintLimits,
     pub(super) disk: Arc<dyn Disk>,
+    pub(super) turns: Arc<StoreTurns<store_thread::OpenedStore>>,
     pub(super) done: Arc<store_thread::DoneQueue>,
     pub(super) thread: StoreThread,
     pub(super) reader: Arc<OnceLock<StoreReader>>,
@@ -155,10 +157,16 @@ impl StoreOpener {
         io.set_reserve(reserve);
         let (reader, flusher) = (io.store().reader(), io.store().flusher());
         let (ledger, hints_pending) = (io.ledger(), io.hints_pending());
-        let (batches, waiting) = std::sync::mpsc::channel();
-        let thread =
-            store_thread::spawn(io, flusher, waiting, self.done, self.requests, mark_thread)
-                .map_err(|error| NodeError::new("cannot start a thread", error))?;
+        let batches = BatchSender(self.turns.clone());
+        let thread = store_thread::spawn(
+            io,
+            flusher,
+            self.turns,
+            self.done,
+            self.requests,
+            mark_thread,
+        )
+        .map_err(|error| NodeError::new("cannot start a thread", error))?;
         *self.thread.lock() = Some(thread);
         // Set once: an opener opens once.
         let _ = self.reader.set(reader.clone());

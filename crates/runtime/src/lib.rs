@@ -5,7 +5,7 @@
 //! | data | core, client and peer sockets | everything a request needs, in turns ([`data_loop`]) |
 //! | io | sockets, if there are such threads | system calls, TLS, parsing ([`io_threads`]) |
 //! | read, walk | nothing | read what is not in memory ([`read_thread`]) |
-//! | store | the store's writing end | merges, one sync per group ([`store_thread`]) |
+//! | store | the store's writing end | merges, one sync per group ([`store_thread`], [`store_turns`]) |
 //! | flush | the flusher | brings what the log holds into the engine |
 //! | caches | nothing | gives spare memory to the caches ([`cache_thread`]) |
 //! | control | gossip, Raft, the peer port | who is reachable, who is a member ([`control_loop`]) |
@@ -23,6 +23,7 @@ mod connection;
 mod control_loop;
 mod data_loop;
 mod directory;
+mod event_loop;
 mod foreign;
 mod gather;
 mod handle;
@@ -44,6 +45,7 @@ mod signals;
 mod socket;
 mod stop;
 mod store_thread;
+mod store_turns;
 mod throttle;
 mod transport;
 mod unix_socket;
@@ -264,6 +266,9 @@ impl Runtime {
         let (rdb_calls_tx, rdb_calls) = mpsc::channel(INQUIRIES_MAX);
         let (activity_tx, activity) = mpsc::channel(INQUIRIES_MAX);
         let store_done = Arc::new(store_thread::DoneQueue::default());
+        let turns = store_turns::StoreTurns::new()
+            .map(Arc::new)
+            .map_err(|error| NodeError::new("cannot start the event loop", error))?;
         let health = Arc::new(Mutex::new(Health::default()));
         let (attach, attached) = oneshot::channel();
         let requests = Arc::new(RequestThreads::default());
@@ -283,6 +288,7 @@ impl Runtime {
             disk_reserve_bytes: config.disk_reserve_bytes,
             hints: config.hints,
             disk: opened.disk.clone(),
+            turns: turns.clone(),
             done: store_done.clone(),
             thread: StoreThread::default(),
             reader: Arc::default(),
@@ -359,7 +365,10 @@ impl Runtime {
             timer_grid_ns,
             stop: stopped,
         };
-        let data = spawn_loop("mds-data", move || data_loop::run(data_parts))?;
+        let data = spawn_thread("mds-data", move || {
+            data_loop::run_thread(&turns, data_parts)
+        })
+        .map_err(|error| NodeError::new("cannot start a thread", error))?;
         let control = spawn_loop("mds-control", move || control_loop::run(control_parts))?;
         let handle = NodeHandle {
             calls: calls_tx,

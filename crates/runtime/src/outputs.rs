@@ -6,13 +6,14 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use mds_node::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::front::ChangeReport;
-use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
+use mds_node::store_io::{ReadQuery, ReplyTo, StoreBatch, Ticket, read_in_memory};
 use mds_node::wire::{News, Publish};
 use mds_node::{Driver, Inquiry, LinkId, Node, WorkerJob};
 use mds_types::NodeId;
 
 use super::data_loop::DataLoop;
 use super::script_threads::Work;
+use super::store_turns::Load;
 
 /// Where the core's outputs go: sockets, the store's threads, and who asked.
 pub(super) struct Outputs<'a>(pub(super) &'a Rc<DataLoop>);
@@ -22,6 +23,15 @@ fn writes_in(result: &Result<Outcome, RequestError>) -> usize {
     match result {
         Ok(Outcome::Written { .. } | Outcome::Updated { .. }) => 1,
         Ok(Outcome::Pipeline { results, .. }) => results.iter().map(writes_in).sum(),
+        _ => 0,
+    }
+}
+
+/// The reads that a result answers.
+fn reads_in(result: &Result<Outcome, RequestError>) -> usize {
+    match result {
+        Ok(Outcome::Evaluated { .. } | Outcome::Read { .. }) => 1,
+        Ok(Outcome::Pipeline { results, .. }) => results.iter().map(reads_in).sum(),
         _ => 0,
     }
 }
@@ -36,6 +46,12 @@ impl Driver for Outputs<'_> {
             }
             return;
         };
+        let of_peers = questions
+            .iter()
+            .filter(|(ticket, _)| ticket.reply_to != ReplyTo::Me);
+        self.0
+            .reads_served
+            .update(|served| served + of_peers.count());
         let answers = read_in_memory(&store.reader, &questions);
         for ((ticket, query), answer) in questions.into_iter().zip(answers) {
             if let Some(answer) = answer {
@@ -66,6 +82,10 @@ impl Driver for Outputs<'_> {
     ) {
         let writes = answers.iter().map(|(_, result)| writes_in(result));
         self.0.writes_answered.set(writes.sum());
+        let reads = answers.iter().map(|(_, result)| reads_in(result));
+        self.0
+            .reads_served
+            .update(|served| served + reads.sum::<usize>());
         for (tag, result) in answers {
             if tag.front == FRONT_HTTP {
                 if let Some(caller) = self.0.calls.borrow_mut().remove(&tag.id) {
@@ -124,9 +144,14 @@ impl Driver for Outputs<'_> {
         {
             core.stop("the clock's thread has exited".to_owned());
         }
+        let load = if self.0.reads_served.take() > batch.records().max(1) {
+            Load::Reads
+        } else {
+            Load::Writes
+        };
         if store
             .as_ref()
-            .is_none_or(|store| store.batches.send(batch).is_err())
+            .is_none_or(|store| store.batches.send(batch, load).is_err())
         {
             core.stop("the store thread has exited".to_owned());
         }

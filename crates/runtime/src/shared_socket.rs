@@ -15,6 +15,7 @@ use std::net::Shutdown;
 #[cfg(target_os = "linux")]
 use std::os::fd::{AsFd, AsRawFd};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -23,7 +24,6 @@ use mds_tls::{Mode, Session, Tls, handshake_turn, is_hello};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
-use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::backlog::{Backlog, Piece};
@@ -58,7 +58,7 @@ thread_local! {
     /// client and every short message would keep one.
     static RECEIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 
-    static BURSTS: Rc<Semaphore> = Rc::new(Semaphore::new(BURSTS_PER_POLL));
+    static BURSTS: Arc<Semaphore> = Arc::new(Semaphore::new(BURSTS_PER_POLL));
 }
 
 /// What the other side speaks.
@@ -179,7 +179,7 @@ impl SharedSocket {
             }
             if !self.flush(session) {
                 self.is_blocked.set(true);
-                spawn_local(self.clone().await_room(|| ()));
+                crate::event_loop::spawn(self.clone().await_room(|| ()));
                 return;
             }
         }
@@ -251,8 +251,8 @@ impl SharedSocket {
         self.is_blocked.set(true);
         self.burst_bytes.set(0);
         let outlet = self.clone();
-        spawn_local(async move {
-            let bursts = BURSTS.with(Rc::clone);
+        crate::event_loop::spawn(async move {
+            let bursts = BURSTS.with(Arc::clone);
             let turn = bursts.acquire().await;
             tokio::task::yield_now().await;
             drop(turn);
@@ -278,7 +278,7 @@ impl SharedSocket {
         };
         if !is_all_taken && !self.signals.is_ended() {
             self.is_blocked.set(true);
-            spawn_local(self.clone().await_room(again));
+            crate::event_loop::spawn(self.clone().await_room(again));
         }
         if self.written_bytes.get() > before {
             self.signals.note_alive(clock::mono_ns());
@@ -511,7 +511,7 @@ mod tests {
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
-    use tokio::task::LocalSet;
+    use tokio::task::{LocalSet, spawn_local};
 
     use super::*;
 

@@ -1,7 +1,8 @@
 //! The threads of the store: one that merges and syncs, one that flushes.
 //!
 //! The data loop sends a batch a turn. In which groups they are carried out, and what stands back
-//! meanwhile, is for the [`StoreQueue`] to say.
+//! meanwhile, is for the [`StoreQueue`](mds_node::store_io::StoreQueue) to say. The data thread may
+//! [run a group itself](crate::store_turns).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,12 +11,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use mds_disk::Shortage;
-use mds_node::store_io::{Flushed, StoreBatch, StoreDone, StoreIo, StoreQueue, flush};
+use mds_node::store_io::{Flushed, StoreBatch, StoreDone, StoreIo, flush};
 use mds_storage::store::{Flusher, StoreError, StoreReader};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{clock, spawn_thread};
+use super::spawn_thread;
+use crate::store_turns::{GroupRunner, StoreTurns};
 use crate::throttle::{RequestThreads, Throttle};
 
 /// How long a merge waits for the flusher to make room before it is refused.
@@ -70,11 +72,16 @@ impl Short {
 
 impl DoneQueue {
     fn push(&self, done: StoreDone) {
+        self.add(done);
+        self.notify.notify_one();
+    }
+
+    /// As [`DoneQueue::push`], but the caller wakes the data loop.
+    fn add(&self, done: StoreDone) {
         if let Some(found) = done.found_shortage {
             self.set_short(|short| short.log = found);
         }
         self.finished.lock().push(done);
-        self.notify.notify_one();
     }
 
     fn short(&self) -> Short {
@@ -118,12 +125,37 @@ impl DoneQueue {
     }
 }
 
-/// Starts both threads. Dropping every sender of batches ends them: the store is then synced and
+/// The store with its ends to the flusher and to the event loop.
+pub(super) struct OpenedStore {
+    io: StoreIo,
+    done: Arc<DoneQueue>,
+    poke: SyncSender<()>,
+}
+
+impl GroupRunner for OpenedStore {
+    fn run(&mut self, group: StoreBatch) -> bool {
+        let mut begun = self.io.begin(group);
+        if let Some(answers) = begun.take_answers() {
+            self.done.push(answers);
+        }
+        let finished = self.io.finish(begun);
+        if self.io.store().wants_flush() {
+            poke_flusher(&self.poke);
+        }
+        finished.map(|finished| self.done.add(finished)).is_some()
+    }
+
+    fn rest(&self) -> Duration {
+        Duration::from_millis(self.io.rest_ms())
+    }
+}
+
+/// Starts both threads. Dropping the sender of batches ends them: the store is then synced and
 /// closed, after `mark_thread` has ended too.
 pub(super) fn spawn(
     mut io: StoreIo,
     mut flusher: Flusher,
-    batches: Receiver<StoreBatch>,
+    turns: Arc<StoreTurns<OpenedStore>>,
     done: Arc<DoneQueue>,
     requests: Arc<RequestThreads>,
     mark_thread: JoinHandle<()>,
@@ -141,18 +173,27 @@ pub(super) fn spawn(
     let flush_thread = spawn_thread("mds-flush", move || {
         flush_loop(&flusher, &reader, &pokes, &flushed_tx, &flush_done)
     })?;
+    let (waiting_poke, waiting_done) = (poke.clone(), done.clone());
+    io.set_wait_for_flusher(Box::new(move || {
+        // A flusher that waits for room is not waited for.
+        if waiting_done.short().flush.is_some() {
+            return false;
+        }
+        poke_flusher(&waiting_poke);
+        flushed.recv_timeout(FLUSH_WAIT_MAX).is_ok()
+    }));
+    turns.open(OpenedStore {
+        io,
+        done: done.clone(),
+        poke,
+    });
     spawn_thread("mds-store", move || {
         requests.join();
-        let (waiting_poke, waiting_done) = (poke.clone(), done.clone());
-        io.set_wait_for_flusher(Box::new(move || {
-            // A flusher that waits for room is not waited for.
-            if waiting_done.short().flush.is_some() {
-                return false;
-            }
-            poke_flusher(&waiting_poke);
-            flushed.recv_timeout(FLUSH_WAIT_MAX).is_ok()
-        }));
-        let mut io = merge_loop(io, &batches, &done, &poke);
+        let Some(store) = turns.serve(|| done.notify.notify_one()) else {
+            let cause = "the data thread panicked while it wrote to the store".into();
+            return Err(StoreError::Poisoned { cause });
+        };
+        let OpenedStore { mut io, poke, .. } = *store;
         // Both ends of the flusher's bell go, and with them the flusher, as soon as it can.
         is_stopping.store(true, Ordering::Relaxed);
         io.set_wait_for_flusher(Box::new(|| false));
@@ -165,39 +206,6 @@ pub(super) fn spawn(
         }
         io.close()
     })
-}
-
-fn merge_loop(
-    mut io: StoreIo,
-    batches: &Receiver<StoreBatch>,
-    done: &DoneQueue,
-    poke: &SyncSender<()>,
-) -> StoreIo {
-    let mut queue = StoreQueue::default();
-    loop {
-        if queue.is_empty() {
-            match batches.recv_timeout(Duration::from_millis(io.rest_ms())) {
-                Ok(batch) => queue.push(batch),
-                // Something may have become due meanwhile.
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return io,
-            }
-        }
-        while let Ok(batch) = batches.try_recv() {
-            queue.push(batch);
-        }
-        let mut begun = io.begin(queue.next_group(clock::now()));
-        if let Some(answers) = begun.take_answers() {
-            done.push(answers);
-        }
-        let finished = io.finish(begun);
-        if io.store().wants_flush() {
-            poke_flusher(poke);
-        }
-        if let Some(finished) = finished {
-            done.push(finished);
-        }
-    }
 }
 
 fn poke_flusher(poke: &SyncSender<()>) {

@@ -132,6 +132,13 @@ impl StoreBatch {
             && self.cache_watch.is_none()
     }
 
+    /// The records that it brings, and its Paxos prepares.
+    pub fn records(&self) -> usize {
+        let joint = self.joints.iter().map(|(_, _, merges)| merges.len());
+        let sequenced = self.sequences.iter().map(SequenceOp::records);
+        self.merges.len() + self.asks.len() + joint.chain(sequenced).sum::<usize>()
+    }
+
     /// Adds a record to merge.
     pub fn push(&mut self, ticket: Ticket, purpose: Purpose, record: Record) {
         self.tickets.push(ticket);

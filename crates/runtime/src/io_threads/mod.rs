@@ -174,7 +174,7 @@ impl IoThreads {
     /// Carries orders and events. Returns only if a thread has ended.
     pub(super) async fn run(self: Rc<Self>) {
         for thread in self.threads.iter().cloned() {
-            tokio::task::spawn_local(async move { thread.orders.run().await });
+            crate::event_loop::spawn(async move { thread.orders.run().await });
         }
         let mut events = Vec::new();
         while self.events.receive(&mut events).await {
