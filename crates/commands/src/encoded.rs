@@ -183,7 +183,7 @@ impl Encoder {
 
     /// Adds two strings.
     #[inline]
-    pub(crate) fn add_pair(&mut self, name: &[u8], value: &[u8]) {
+    pub fn add_pair(&mut self, name: &[u8], value: &[u8]) {
         self.begin(2, name.len() + value.len() + 2 * STRING_OVERHEAD_BYTES);
         self.put_string(name);
         self.put_string(value);

@@ -206,6 +206,7 @@ mod tests {
             Reply::Map(vec![(Reply::Nil, Reply::Ok)]),
             Reply::Pairs(vec![(Reply::Ok, Reply::Nil)]),
             Reply::ByKey(vec![(Reply::Ok, Reply::Nil)]),
+            Reply::Encoded(mds_commands::Encoder::of(Aggregate::Map, ["name", "value"]).finish()),
         ]);
         let bytes = encode_reply(&reply);
         assert_eq!(decode_reply(bytes.clone()), Some(reply));

@@ -100,7 +100,7 @@ impl<S> BatchSender<S> {
         let mut state = turns.state.lock();
         // An order is a synced write of the ledger, for which no client waits.
         let may_borrow =
-            load == Load::Writes && batch.orders.is_empty() && state.group_time < quick();
+            load == Load::Writes && batch.orders.is_empty() && state.group_time < QUICK;
         let is_first = state.queue.is_empty();
         state.queue.push(batch);
         match state.store {
@@ -118,14 +118,6 @@ impl<S> BatchSender<S> {
         }
         Ok(())
     }
-}
-
-fn quick() -> Duration {
-    static Q: std::sync::LazyLock<Duration> = std::sync::LazyLock::new(|| {
-        std::env::var("TUNE_QUICK")
-            .map_or(QUICK, |us| Duration::from_micros(us.parse().unwrap_or(0)))
-    });
-    *Q
 }
 
 impl<S> Drop for BatchSender<S> {

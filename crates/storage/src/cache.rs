@@ -300,6 +300,37 @@ mod tests {
     }
 
     #[test]
+    fn a_key_has_only_its_newest_record_whatever_their_lengths() {
+        let cache = RecordCache::new(1 << 20, 7);
+        let lengths = [
+            10,
+            RECORD_BYTES_MAX,
+            2 * RECORD_BYTES_MAX,
+            10,
+            RECORD_BYTES_MAX,
+            1 << 20,
+        ];
+        for (version, bytes) in (1..).zip(lengths) {
+            let (record, encoded) = record("a", version, bytes);
+            let mut table = Table::new(1, 4, 99);
+            table.put(P, &record, encoded);
+            cache.take_in(&table, |_| {});
+            assert_eq!(hlc(&cache, "a"), (bytes < 1 << 20).then_some(version));
+        }
+        let (_, large) = record("a", 9, RECORD_BYTES_MAX);
+        let forget: [fn(&RecordCache); 2] = [
+            |cache| cache.forget(b"a"),
+            |cache| cache.forget_partitions(&[P]),
+        ];
+        for forget in forget {
+            cache.fill(cache.ticket(), P, b"a", &large);
+            assert_eq!(hlc(&cache, "a"), Some(9));
+            forget(&cache);
+            assert_eq!(hlc(&cache, "a"), None);
+        }
+    }
+
+    #[test]
     fn a_late_finding_does_not_come_in() {
         let cache = RecordCache::new(1 << 20, 7);
         let (_, old) = record("a", 1, 10);
@@ -343,7 +374,7 @@ mod tests {
             assert!(cache.bytes() <= 64 * 1024);
             assert_eq!(hlc(&cache, "hot"), Some(1), "after {number} others");
         }
-        let (_, long) = record("long", 1, RECORD_BYTES_MAX);
+        let (_, long) = record("long", 1, 64 * 1024);
         cache.fill(cache.ticket(), P, b"long", &long);
         assert_eq!(hlc(&cache, "long"), None);
         let none = RecordCache::new(0, 7);

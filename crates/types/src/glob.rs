@@ -128,6 +128,26 @@ mod tests {
         }
     }
 
+    /// The definition of a pattern with letters, `?` and `*`.
+    fn by_backtracking(pattern: &[u8], text: &[u8]) -> bool {
+        match (pattern, text) {
+            ([], _) => text.is_empty(),
+            ([b'*', rest @ ..], _) => (0..=text.len()).any(|at| by_backtracking(rest, &text[at..])),
+            ([first, rest @ ..], [byte, later @ ..]) => {
+                [b'?', *byte].contains(first) && by_backtracking(rest, later)
+            }
+            (_, []) => false,
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn stars_match_as_with_backtracking(pattern in "[ab*?]{0,6}", text in "[abc]{0,8}") {
+            let expected = by_backtracking(pattern.as_bytes(), text.as_bytes());
+            prop_assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), expected);
+        }
+    }
+
     #[test]
     fn patterns_mean_what_they_mean_in_redis() {
         for (pattern, text, expected) in [

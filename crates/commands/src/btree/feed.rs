@@ -23,12 +23,16 @@ const DECODED_ITEM_BYTES: usize = 64;
 /// What a search keeps, which is about one leaf.
 const SEARCH_BYTES: usize = 4 * 1024;
 
+/// So many searches through cached pages count as one lent page, which bounds their time.
+const SEARCHES_PER_PAGE: usize = 64;
+
 /// The source of the pages and the memory of one command.
 pub(crate) struct PageFeed {
     reader: PageReader,
     source: Option<Rc<dyn Source>>,
     cache: Option<PageCache>,
     kept_bytes: Cell<usize>,
+    cached_searches: Cell<usize>,
 }
 
 impl PageFeed {
@@ -43,6 +47,7 @@ impl PageFeed {
             source,
             cache,
             kept_bytes: Cell::new(0),
+            cached_searches: Cell::new(0),
         }
     }
 
@@ -60,10 +65,25 @@ impl PageFeed {
         self.reader.is_short() || self.is_out_of_memory()
     }
 
-    /// Whether the tree may keep the pages of one more search.
-    pub(super) fn keeps_search(&self) -> bool {
-        self.kept_bytes.update(|bytes| bytes + SEARCH_BYTES);
-        self.kept_bytes.get() <= KEPT_BYTES_MAX
+    /// Does a search whose pages the tree keeps, if there is room for them. The pages that it finds
+    /// in the cache need none.
+    pub(super) fn search<T>(&self, search: impl FnOnce() -> T) -> Option<T> {
+        if self.kept_bytes.get() >= KEPT_BYTES_MAX
+            || !self.reader.count_as_lent(0, 0) && self.source.is_some()
+        {
+            return None;
+        }
+        let lent = self.reader.lent();
+        let found = search();
+        let is_cached = self.source.is_some() && self.reader.lent() == lent && !self.is_in_vain();
+        if is_cached {
+            self.cached_searches.update(|searches| searches + 1);
+            let pages = usize::from(self.cached_searches.get().is_multiple_of(SEARCHES_PER_PAGE));
+            self.reader.count_as_lent(pages, 0);
+        } else {
+            self.kept_bytes.update(|bytes| bytes + SEARCH_BYTES);
+        }
+        Some(found)
     }
 
     /// The child of a link, with its buffered changes.

@@ -90,8 +90,7 @@ impl<E: Entry> Cursor<'_, E> {
 
     /// The number of entries before a sort key, and the entry that has it.
     pub(crate) fn seek(&mut self, sort_key: &[u8]) -> (usize, Option<E>) {
-        if self.feed.keeps_search() {
-            let spot = self.tree.seek(sort_key);
+        if let Some(spot) = self.feed.search(|| self.tree.seek(sort_key)) {
             return (spot.place, spot.entry);
         }
         self.descend(|links, _| {

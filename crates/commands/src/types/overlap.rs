@@ -10,6 +10,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
 use super::set::Set;
@@ -37,7 +38,7 @@ const PREFETCHED_MAX: usize = 256;
 const STEP_GROWTH: u128 = 8;
 
 /// Members with their scores. A member of a plain set has the score 1.
-pub(super) type Members = IndexMap<Bytes, f64>;
+pub(super) type Members = IndexMap<Bytes, f64, RandomState>;
 
 /// The members with these hashes.
 pub(super) struct Slice<'a> {
@@ -221,7 +222,8 @@ impl<'a> Operand<'a> {
 
     /// Its members in a slice.
     pub(super) fn members(self, db: &mut WorkingSet, slice: &Slice<'_>) -> Members {
-        let mut members = Members::new();
+        let expected = slice.share_of(self.len).min(SLICE_BYTES / MEMBER_BYTES);
+        let mut members = Members::with_capacity_and_hasher(expected, RandomState::default());
         self.scan(db, slice, |member, score| {
             members.insert(member.clone(), score);
         });
@@ -331,7 +333,7 @@ pub(super) fn difference(
     operands: &[Operand<'_>],
 ) -> Members {
     let Some((first, others)) = operands.split_first() else {
-        return Members::new();
+        return Members::default();
     };
     let mut candidates = first.members(db, slice);
     let (mut is_kept, mut matches) = (vec![true; candidates.len()], 0);

@@ -286,7 +286,7 @@ fn combined(
             intersection(db, candidates, others, |_, score, _| score)
         }
         _ => {
-            let mut union = Members::new();
+            let mut union = Members::default();
             for set in &sets {
                 set.scan(db, slice, |member, score| {
                     union.insert(member.clone(), score);

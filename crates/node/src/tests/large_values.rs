@@ -53,6 +53,42 @@ fn many_large_values_are_written_and_read_at_once_while_a_small_read_passes() {
     }
 }
 
+#[test]
+fn the_name_the_expiry_and_a_range_of_a_large_string_change_without_its_content() {
+    let (mut trio, [first, second, _]) = sequenced();
+    let value = "0123456789".repeat(VALUE_BYTES / 10);
+    let set = Op::Put {
+        key: key("k"),
+        value: value.clone().into(),
+        expires_at_ms: None,
+    };
+    ask(&mut trio, second, set);
+    let logged = |trio: &mut Trio| {
+        trio.pass_ms(100);
+        trio.node(first).io.store().reader().stats().log_bytes
+    };
+    let before = logged(&mut trio);
+    assert_eq!(ask(&mut trio, second, command("EXPIRE k 1000")), "1");
+    assert_eq!(
+        ask(&mut trio, second, command("SETRANGE k 500000 changed")),
+        value.len().to_string()
+    );
+    let rename = Op::Update {
+        keys: vec![key("k"), key("other")],
+        program: Program::builtin(["RENAME", "k", "other"]),
+    };
+    assert_eq!(ask(&mut trio, second, rename), "OK");
+    assert!(logged(&mut trio) - before < 16 * 1024);
+    assert_eq!(
+        ask(&mut trio, second, command("GETRANGE other 499998 500008")),
+        "89changed78"
+    );
+    assert_eq!(
+        ask(&mut trio, second, command("STRLEN other")),
+        value.len().to_string()
+    );
+}
+
 fn set_large_field() -> (Op, Bytes) {
     let value = Bytes::from("abc".repeat(VALUE_BYTES_MAX / 3 + 9));
     let program = Program::builtin(["HSET".into(), "h".into(), "f".into(), value.clone()]);

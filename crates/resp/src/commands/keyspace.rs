@@ -100,7 +100,7 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
 pub(super) fn randomkey(call: &mut Call<'_>) -> Planned {
     let partitions = call.partitions_seen()?;
     let ranges = call.shared.key_ranges.of(call.conn.space, partitions);
-    let job = RandomKey::new(ranges, call.shared.random.draw());
+    let job = RandomKey::new(ranges, call.shared.random.draw(), call.now);
     Ok(Action::run(Job::RandomKey(job)))
 }
 

@@ -148,6 +148,7 @@ pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
             let job = RandomKey::new(
                 call.shared.key_ranges.of(call.conn.space, 1),
                 call.shared.random.draw(),
+                call.now,
             );
             return Err(Box::new(Job::RandomKey(job.for_script())));
         }

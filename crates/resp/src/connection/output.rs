@@ -283,6 +283,8 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
+    use mds_commands::Aggregate::{Array, Map, Scores, Set};
+    use mds_commands::Encoder;
     use proptest::prelude::*;
 
     use super::*;
@@ -329,6 +331,31 @@ mod tests {
                 sent.extend(piece);
             }
             prop_assert!(sent == whole && output.len() == 0);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn an_encoded_reply_is_sent_like_its_decoded_form(
+            aggregate in prop::sample::select(&[Array, Set, Map, Scores][..]),
+            pairs in prop::collection::vec((0..3_000_usize, any::<i32>()), 0..120),
+            is_resp3 in any::<bool>(),
+            piece_bytes in 20..100_000_usize,
+        ) {
+            let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+            let mut encoder = Encoder::new(aggregate);
+            for (bytes, score) in pairs {
+                encoder.add_pair(&vec![b'm'; bytes], score.to_string().as_bytes());
+            }
+            let reply = Reply::Encoded(encoder.finish());
+            let mut expected = BytesMut::new();
+            encode(&reply.clone().decoded(), protocol, &mut expected);
+            let mut whole = BytesMut::new();
+            encode(&reply, protocol, &mut whole);
+            let mut output = Output::default();
+            output.put_shared(&reply, protocol);
+            let sent = Vec::from_iter(std::iter::from_fn(|| output.take(true, piece_bytes)));
+            prop_assert!(whole == expected && sent.concat() == expected && output.len() == 0);
         }
     }
 

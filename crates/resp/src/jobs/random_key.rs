@@ -12,7 +12,7 @@
 //! 2. A call first reads ranges of unknown size, up to a limit. So all keys are equally likely from
 //!    the first call on in a small keyspace, and after some calls in a large one.
 //! 3. It then reads the next range in turn, so that those which have grown are noticed. With
-//!    samples, only one call in [`SAMPLE_KEYS`] does.
+//!    samples, only one call in [`SAMPLE_KEYS`] does, or one in each [`TURN_EVERY_NS`].
 //! 4. Each key of a sample is drawn independently, and is used once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_node::api::{Op, Outcome, RequestError};
+use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::PartitionId;
 use mds_types::random::SplitMix64;
 
@@ -37,11 +37,14 @@ const RANGES_BYTES_MAX: usize = 4 * 1024 * 1024;
 const RANGE_BYTES: usize = 48;
 
 /// A keyspace has samples from so many ranges on.
-const SAMPLED_RANGES_MIN: usize = 4;
+const SAMPLED_RANGES_MIN: usize = 16;
 
 /// The keys of a sample, and the memory of all samples of a keyspace, at most.
 const SAMPLE_KEYS: usize = 32;
 const SAMPLES_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// A call reads the range whose turn it is, if none has for this long.
+const TURN_EVERY_NS: u64 = 10_000_000;
 
 /// A partition, and the key after which a range begins.
 type Start = (u16, Option<Bytes>);
@@ -59,6 +62,7 @@ pub(crate) struct Ranges {
     samples_bytes: usize,
     /// The calls that may still leave out the range whose turn it is.
     calls_until_turn: usize,
+    next_turn_ns: u64,
 }
 
 fn sample_bytes(key: &Bytes) -> usize {
@@ -91,14 +95,14 @@ impl Ranges {
     }
 
     /// Whether a call has to read the range whose turn it is.
-    fn is_turn_due(&mut self) -> bool {
-        let is_due = self.calls_until_turn == 0 || self.samples_bytes == 0;
-        self.calls_until_turn = if is_due {
-            SAMPLE_KEYS
-        } else {
-            self.calls_until_turn
-        } - 1;
-        is_due && self.sizes.len() > 1
+    fn is_turn_due(&mut self, now_ns: u64) -> bool {
+        if self.calls_until_turn > 0 && self.samples_bytes > 0 && now_ns < self.next_turn_ns {
+            self.calls_until_turn -= 1;
+            return false;
+        }
+        self.calls_until_turn = SAMPLE_KEYS - 1;
+        self.next_turn_ns = now_ns + TURN_EVERY_NS;
+        self.sizes.len() > 1
     }
 
     fn add(&mut self, start: Start) {
@@ -217,6 +221,7 @@ pub(crate) struct RandomKey {
     reading: Option<(Start, Purpose)>,
     explored: usize,
     is_refreshed: bool,
+    started_ns: u64,
     found_empty: BTreeSet<Start>,
     /// Whether the reply has all keys of the range, shuffled.
     is_for_script: bool,
@@ -228,13 +233,14 @@ fn lock(ranges: &Mutex<Ranges>) -> MutexGuard<'_, Ranges> {
 }
 
 impl RandomKey {
-    pub(crate) fn new(ranges: Arc<Mutex<Ranges>>, seed: u64) -> RandomKey {
+    pub(crate) fn new(ranges: Arc<Mutex<Ranges>>, seed: u64, now: Now) -> RandomKey {
         RandomKey {
             ranges,
             random: SplitMix64::new(seed),
             reading: None,
             explored: 0,
             is_refreshed: false,
+            started_ns: now.mono_ns,
             found_empty: BTreeSet::new(),
             is_for_script: false,
             reply: Reply::Nil,
@@ -256,7 +262,9 @@ impl RandomKey {
         let may_explore = self.explored < EXPLORED_MAX && ranges.bytes < RANGES_BYTES_MAX;
         let (start, purpose) = match ranges.unknown.first().filter(|_| may_explore).cloned() {
             Some(start) => (start, Purpose::Explore),
-            None if !std::mem::replace(&mut self.is_refreshed, true) && ranges.is_turn_due() => {
+            None if !std::mem::replace(&mut self.is_refreshed, true)
+                && ranges.is_turn_due(self.started_ns) =>
+            {
                 (ranges.next_in_turn(), Purpose::Refresh)
             }
             None => {

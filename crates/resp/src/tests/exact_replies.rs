@@ -64,6 +64,31 @@ fn randomkey_draws_evenly_from_all_keys_as_they_change() {
 }
 
 #[test]
+fn randomkey_draws_evenly_and_no_deleted_key_from_the_samples_of_a_large_database() {
+    let mut client = Client::single();
+    let names = |prefix: char, suffix| {
+        String::from_iter((0..5_000).map(|number| format!(" {prefix}{number:04}{suffix}")))
+    };
+    let drawn = |client: &mut Client, prefix: char| {
+        let mut draw = || {
+            client
+                .text("randomkey")
+                .lines()
+                .nth(1)
+                .unwrap()
+                .starts_with(prefix)
+        };
+        (0..600).filter(|_| draw()).count()
+    };
+    for prefix in ['a', 'b', 'c'] {
+        client.text(&format!("mset{}", names(prefix, " 1")));
+    }
+    assert!((150..250).contains(&drawn(&mut client, 'b')));
+    client.text(&format!("del{}", names('b', "")));
+    assert_eq!(drawn(&mut client, 'b'), 0);
+}
+
+#[test]
 fn info_counts_the_keys_of_the_commands_before_it() {
     for mut client in [Client::new(), Client::single()] {
         client.text("info keyspace");

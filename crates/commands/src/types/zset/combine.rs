@@ -141,7 +141,7 @@ fn weighted_union(
     sets: &[(Operand<'_>, f64)],
     aggregate: Aggregate,
 ) -> Members {
-    let mut union = Members::new();
+    let mut union = Members::default();
     for (set, weight) in sets {
         set.scan(db, slice, |member, score| {
             let score = or_zero(aggregate.weighted(score, *weight));

@@ -80,13 +80,17 @@ impl Listed {
 
     /// Lists a prefix in pages, compares it with the model, and returns the records read.
     fn check(&self, prefix: &str, limit: usize) -> usize {
+        self.check_matching(prefix, b"", limit)
+    }
+
+    fn check_matching(&self, prefix: &str, pattern: &[u8], limit: usize) -> usize {
         let (prefix, mut listed, mut end) = (prefix.as_bytes(), Vec::new(), None);
         loop {
             let span = KeySpan {
                 partition: ONLY,
                 prefix,
                 after: end.as_deref(),
-                pattern: b"",
+                pattern,
             };
             let page = (self.store.reader()).key_page(span, (limit, usize::MAX), &|_| true);
             let page = page.unwrap();
@@ -98,7 +102,13 @@ impl Listed {
             }
         }
         let is_listed = |it: &&Record| it.key.starts_with(prefix) && it.is_visible_key(0);
-        assert!(listed.iter().eq(self.model.values().filter(is_listed)));
+        let matches =
+            |record: &&Record| pattern.is_empty() || mds_types::glob::matches(pattern, &record.key);
+        assert!(
+            listed
+                .iter()
+                .eq(self.model.values().filter(is_listed).filter(matches))
+        );
         self.counting.visited.swap(0, Ordering::Relaxed)
     }
 }
@@ -144,7 +154,8 @@ fn listings_agree_with_a_map_while_keys_come_and_go_and_tables_are_flushed() {
                 _ => {}
             }
             let prefix = ["", "", "00", "003", "0035"][random.below(5) as usize];
-            listed.check(prefix, 1 + random.below(40) as usize);
+            let pattern = ["", "", "*7*", "*[1-4]"][random.below(4) as usize];
+            listed.check_matching(prefix, pattern.as_bytes(), 1 + random.below(40) as usize);
             let key = Bytes::from(format!("{first:05}"));
             let header = listed.store.reader().header(&key).unwrap();
             assert_eq!(header.as_ref(), listed.model.get(&key));
