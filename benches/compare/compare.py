@@ -7,6 +7,7 @@
     benches/compare/compare.py --json run.json --only latency  # repeat one section, and keep the others
     benches/compare/compare.py --json run.json --render        # measure nothing; print the tables
     benches/compare/compare.py --only one-node,one-node-emulated,three-nodes,cold-keys --write    # the manual
+    benches/compare/compare.py --only broad-mix,large-database --write                           # the rest of it
     benches/compare/compare.py --only plain --systems mydatastore,valkey --rounds 1
 
 Sections:
@@ -15,6 +16,8 @@ Sections:
     one-node-emulated  the same on an emulated slow disk; needs root, FUSE, loop devices and libfuse3-dev
     three-nodes        the main rows of plain and applications, measured for longer, and JuiceFS
     cold-keys          one node and Kvrocks on the emulated disk, with keys that are not in memory
+    broad-mix          the CPU time of all families of commands beside Valkey, on one node and on three
+    large-database     one node and Valkey with two million keys that fit in memory
     plain              SET and GET on the Cluster port
     applications       what software for Redis sends, on the single-Redis port; BullMQ (in NODE_PATH) and Sidekiq 6
     commands           commands that need Paxos on the Cluster port, relative to SET
@@ -22,7 +25,7 @@ Sections:
     latency            an open loop at half of the maximum load
     beyond-memory      many keys under a memory limit, beside Kvrocks
 
-The manual shows the first four sections. docs/benchmarks.md and README.md beside this script describe the method.
+The manual shows the first six sections. docs/benchmarks.md and README.md beside this script describe the method.
 Progress goes to stderr, and the tables to stdout. A peer that is not installed is skipped. The exit code is 1 if a
 measurement of MyDataStore failed. Needs Linux and Python 3.15.
 """
@@ -42,8 +45,9 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from compare import report, results, systems, workloads
-from compare.results import LEADING, Results, Section
-from compare.sections import SECTIONS, Run, say
+from compare.results import COUNTED, LEADING, Results, Section
+from compare.run import Run, say
+from compare.sections import SECTIONS
 from compare.systems.system import Setup
 from measure import generator, machine
 from measure.generator import Failed
@@ -58,6 +62,8 @@ ROUNDS, SECONDS, BIG_KEYS, MEMORY_MIB = 3, 1.5, 10_000_000, 512
 TRIAL_BELOW_S = 1
 #: The length of a measurement in the leading sections. Anything shorter is a trial.
 LEADING_SECONDS = 3
+#: Clear of the ports of a node with its defaults, and below those that Linux gives to outgoing connections.
+PORT_OFFSET = 20_000
 
 
 def some_of(names: Iterable[str]) -> Callable[[str], list[str]]:
@@ -94,8 +100,10 @@ def arguments() -> argparse.Namespace:
         help=f"default: {','.join(usual)}; also: {','.join(kind.name for kind in systems.OPTIONAL)}")
     add("--rounds", type=within(int, 1), default=ROUNDS, help="default: %(default)s")
     add("--seconds", type=within(float, 0.1),
-        help=f"the length of a measurement in {', '.join(LEADING)} (default: {LEADING_SECONDS}), and in plain "
-             f"(default: {SECONDS}), with which the others scale")
+        help=f"the length of a measurement in the timed sections of the manual (default: {LEADING_SECONDS}), and in "
+             f"plain (default: {SECONDS}), with which the others scale")
+    add("--scale", type=within(float, 0.001), default=1,
+        help=f"multiplies the operations of {' and '.join(COUNTED)}, and the data of the latter (default: 1)")
     add("--keys", type=within(int, 1), default=BIG_KEYS, help="for beyond-memory (default: %(default)s)")
     add("--memory-mib", type=within(int, 256), default=MEMORY_MIB,
         help="the memory of a node in beyond-memory (default: %(default)s)")
@@ -114,7 +122,8 @@ def arguments() -> argparse.Namespace:
     add("--kvrocks", type=program, metavar="PROGRAM")
     add("--etcd", type=program, metavar="PROGRAM", help="with etcdctl beside it; by default, peers come from the PATH")
     add("--dir", help="where the servers keep their data (default: the directory for temporary files)")
-    add("--port-offset", type=within(int, 0, 50_000), default=3000, help="added to all ports (default: %(default)s)")
+    add("--port-offset", type=within(int, 0, 50_000), default=PORT_OFFSET,
+        help="added to all ports (default: %(default)s)")
     args = parser.parse_args()
     if args.resume and not args.json:
         parser.error("--resume needs --json FILE")
@@ -139,7 +148,10 @@ def setup_of(args: argparse.Namespace) -> Setup:
 def measure(name: str, args: argparse.Namespace, setup: Setup) -> Section:
     work, length = SECTIONS[name]
     fits_in_memory = args.keys * (workloads.KEY_BYTES + workloads.VALUE_BYTES) < args.memory_mib * 2**20
-    if name in LEADING:
+    if name in COUNTED:
+        seconds = 0.0
+        is_trial = args.rounds < ROUNDS or args.scale < 1
+    elif name in LEADING:
         seconds = args.seconds or LEADING_SECONDS
         is_trial = args.rounds < ROUNDS or seconds < LEADING_SECONDS
     else:
@@ -149,7 +161,7 @@ def measure(name: str, args: argparse.Namespace, setup: Setup) -> Section:
                       sync_us=round(machine.sync_us(args.dir or tempfile.gettempdir())[0]), rounds=args.rounds,
                       seconds=round(seconds * length, 3), is_trial=is_trial)
     began = time.monotonic()
-    work(Run(name, section, setup, args.systems, args.keys, args.memory_mib))
+    work(Run(name, section, setup, args.systems, big_keys=args.keys, memory_mib=args.memory_mib, scale=args.scale))
     section.took_s = round(time.monotonic() - began)
     say(f"{name}: finished in {section.took_s} s")
     return section

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from compare import chart, workloads
-from compare.results import COLD_KEYS, EMULATED, LEADING, Results, Section
+from compare.mix import cases
+from compare.results import BROAD_MIX, COLD_KEYS, COUNTED, EMULATED, LARGE_DATABASE, LEADING, Results, Section
 from compare.systems import ALL
 from compare.workloads import Load, Workload
 from measure.generator import Failed
@@ -107,10 +108,13 @@ def releases(section: Section) -> list[str]:
 def with_conditions(section: Section, figures: str) -> str:
     """A table of a leading section, which has its own date and build."""
     versions = [*releases(section), *(f"{name} {version}" for name, version in section.libraries.items())]
-    rounds = "one measurement" if section.rounds == 1 else f"the median of {section.rounds} measurements"
+    ops = section.settings.get("ops")
+    rounds = f"the {'mean' if ops else 'median'} of {section.rounds} measurements"
+    length = f" of {ops:,} operations" if ops else f" of {section.seconds:g} s" if section.seconds else ""
+    basis = ("one measurement" if section.rounds == 1 else rounds) + length
     disk = " on the emulated disk" if "write_us" in section.settings else ""
     return paragraphs(trial_note({"": section}), figures, wrap(
-        f"Each figure is {rounds} of {section.seconds:g} s, on {section.date}: {', '.join(versions)}. The machine has "
+        f"Each figure is {basis}, on {section.date}: {', '.join(versions)}. The machine has "
         f"{section.hardware}. An append with `fdatasync` takes {section.sync_us:,.0f} µs{disk}."))
 
 
@@ -121,16 +125,20 @@ def rate_ratio(section: Section, name: str, peer: str = "valkey") -> float | Non
 
 def rate(section: Section, name: str, peer: str = "valkey") -> str:
     """Our requests per second, and their ratio to the peer's."""
-    if any(name in failures for failures in section.failures.values()):
+    if section.has_failed(name):
         return "failed"
     per_s = number(section.median(OURS, name, "per_s"), PUBLISHED_DIGITS)
     return f"{per_s} ({times(found)})" if (found := rate_ratio(section, name, peer)) else per_s
 
 
-def mean_of(section: Section, names: Sequence[str], peer: str) -> str:
+def geometric_mean(ratios: Sequence[float | None]) -> str:
     """Empty unless all rows have a ratio. A summary without the failed ones would look better than the run was."""
-    found = [ratio for name in names if (ratio := rate_ratio(section, name, peer))]
-    return times(statistics.geometric_mean(found)) if len(found) == len(names) else ""
+    found = [ratio for ratio in ratios if ratio]
+    return times(statistics.geometric_mean(found)) if len(found) == len(ratios) else ""
+
+
+def mean_of(section: Section, names: Sequence[str], peer: str) -> str:
+    return geometric_mean([rate_ratio(section, name, peer) for name in names])
 
 
 def mean_ratio(section: Section, load: Load) -> str:
@@ -148,8 +156,12 @@ def read_p99(section: Section, system: str, load: Load) -> str:
     return number(section.median(system, name, "read_p99_us"), PUBLISHED_DIGITS)
 
 
+def valkey_title(section: Section) -> str:
+    return titles([section]).get("valkey", "Valkey")
+
+
 def rate_title(section: Section) -> str:
-    return f"Requests per second (ratio to {titles([section]).get('valkey', 'Valkey')})"
+    return f"Requests per second (ratio to {valkey_title(section)})"
 
 
 def one_node(section: Section) -> str:
@@ -187,6 +199,98 @@ def cold_keys(section: Section) -> str:
     return table(["", "Operations per second (ratio to Kvrocks)", "Device reads for each", "In Kvrocks"], rows)
 
 
+def case_ratio(section: Section, case: cases.Case, nodes: int) -> float | None:
+    name = case.name_on(nodes)
+    found = section.ratios((OURS, name), ("valkey", name))
+    return statistics.median(found) if found and not section.has_failed(name) else None
+
+
+def mix_mean(section: Section, members: Sequence[cases.Case], nodes: int) -> str:
+    return geometric_mean([case_ratio(section, case, nodes) for case in members])
+
+
+def worst_case(section: Section, nodes: int) -> str:
+    if not mix_mean(section, cases.COMPARABLE, nodes):
+        return ""
+    ratio, title = max((case_ratio(section, case, nodes) or 0, case.title) for case in cases.COMPARABLE)
+    return f"{times(ratio)}: {title}"
+
+
+def case_cost(section: Section, case: cases.Case, nodes: int) -> str:
+    if section.has_failed(case.name_on(nodes)):
+        return "failed"
+    ratio = case_ratio(section, case, nodes)
+    cost = number(section.median(OURS, case.name_on(nodes), "cpu_us"), PUBLISHED_DIGITS)
+    return f"{cost} ({times(ratio)})" if ratio else ""
+
+
+def broad_mix(section: Section) -> str:
+    peer = valkey_title(section)
+    heads = ["One node", "Three nodes"]
+    families: dict[str, list[cases.Case]] = {}
+    for case in cases.COMPARABLE:
+        families.setdefault(case.family, []).append(case)
+
+    def means(members: Sequence[cases.Case]) -> list[str]:
+        return [mix_mean(section, members, nodes) for nodes in cases.NODE_COUNTS]
+
+    def each_case(corner: str, members: Iterable[cases.Case]) -> str:
+        return table([corner, *heads], [[case.title, *(case_cost(section, case, nodes) for nodes in cases.NODE_COUNTS)]
+                                        for case in members])
+
+    rows = [[family, str(len(members)), *means(members)] for family, members in families.items()]
+    rows.append(["**Geometric mean of all cases**", str(len(cases.COMPARABLE)),
+                 *(mean and f"**{mean}**" for mean in means(cases.COMPARABLE))])
+    rows.append(["The worst case", "", *(worst_case(section, nodes) for nodes in cases.NODE_COUNTS)])
+    return paragraphs(
+        table([f"CPU time to {peer}'s, geometric mean", "Cases", *heads], rows),
+        each_case(f"CPU time in µs (ratio to {peer})", (case for members in families.values() for case in members)),
+        each_case(f"CPU time in µs (ratio to {peer} on its plain port)", cases.OTHER_ROUTES))
+
+
+def large_ratio(section: Section, name: str) -> float | None:
+    """Of the means, because a flush or a compaction falls into only some rounds."""
+    ours = section.pooled(OURS, [name], "cpu_us")
+    theirs = section.pooled("valkey", [name], "cpu_us")
+    return ours / theirs if ours and theirs and not section.has_failed(name) else None
+
+
+def large_mean(section: Section) -> str:
+    return geometric_mean([large_ratio(section, name) for name in workloads.LARGE_ROWS])
+
+
+def large_database(section: Section) -> str:
+    def row(title: str, values: Iterable[float | None], ratio: float | None) -> list[str]:
+        return [title, *(number(value, PUBLISHED_DIGITS) for value in values), times(ratio) if ratio else ""]
+
+    systems = (OURS, "valkey")
+    rows = [row(title, (section.pooled(system, [name], "cpu_us") for system in systems), large_ratio(section, name))
+            for name, title in workloads.LARGE_ROWS.items()]
+    if mean := large_mean(section):
+        rows.append([f"**Geometric mean of all {len(rows)} ratios**", "", "", f"**{mean}**"])
+    peaks = [section.median(system, "size", "peak_rss_mib") for system in systems]
+    peak_ratios = section.ratios((OURS, "size"), ("valkey", "size"), "peak_rss_mib")
+    rows.append(row("Peak resident memory, MiB", peaks, next(iter(peak_ratios), None)))
+    return table(["CPU time in µs", "MyDataStore", valkey_title(section), "Ratio"], rows)
+
+
+def cost_rows(results: Results) -> list[list[str]]:
+    """The README's rows that compare CPU time. Less is better there, so each cell names its unit."""
+    rows = []
+
+    def add(title: str, section: Section, means: Sequence[str]) -> None:
+        cost = f"{' and '.join(means)} times the CPU time" if all(means) else "failed" if section.failures else ""
+        rows.append([title, valkey_title(section), "", cost])
+
+    if section := results.get(BROAD_MIX):
+        add(f"One node and three nodes, one client: geometric mean of {len(cases.COMPARABLE)} cases of all families",
+            section, [mix_mean(section, cases.COMPARABLE, nodes) for nodes in cases.NODE_COUNTS])
+    if section := results.get(LARGE_DATABASE):
+        add(f"One node, {section.settings['keys']:,} keys: geometric mean of {len(workloads.LARGE_ROWS)} tests",
+            section, [large_mean(section)])
+    return rows
+
+
 def headline(results: Results) -> str:
     """The README's summary of the leading sections."""
     shown = {name: section for name, section in results.items() if name in LEADING and section.samples}
@@ -209,12 +313,19 @@ def headline(results: Results) -> str:
         if section := shown.get(name):
             rows.append([f"One node, {disk}: geometric mean of {len(workloads.ONE_NODE)} tests", "Valkey", "",
                          mean_ratio(section, workloads.USUAL_LOAD)])
+    rows += cost_rows(shown)
     figures = table([workloads.USUAL_LOAD.title, "Peer", "Operations per second", "Ratio to the peer"], rows)
-    measured = (release for section in shown.values() for release in releases(section))
-    versions = dict.fromkeys(release for release in measured if not release.startswith("etcd"))
-    return paragraphs(
-        trial_note(shown), figures.replace("|---|---:|", "|---|---|", 1),
-        wrap(f"All servers sync each write, and share one machine with the clients: {', '.join(versions)}."))
+
+    def versions(names: Iterable[str]) -> list[str]:
+        measured = (release for name in names for release in releases(shown[name]))
+        return list(dict.fromkeys(release for release in measured if not release.startswith("etcd")))
+
+    of_costs = versions(name for name in shown if name in COUNTED)
+    of_rates = versions(name for name in shown if name not in COUNTED) or of_costs
+    note = f"All servers sync each write, and share one machine with the clients: {', '.join(of_rates)}."
+    if not set(of_costs) <= set(of_rates):
+        note += f" The CPU times are of {', '.join(of_costs)}."
+    return paragraphs(trial_note(shown), figures.replace("|---|---:|", "|---|---|", 1), wrap(note))
 
 
 def three_nodes(section: Section) -> str:
@@ -372,6 +483,8 @@ def published_blocks(results: Results) -> dict[str, str]:
         "promises": promises({name: section for name, section in results.items() if name == "three-nodes"}),
         "one-node": leading({"one-node": one_node, EMULATED: one_node_emulated}),
         COLD_KEYS: leading({COLD_KEYS: cold_keys}),
+        BROAD_MIX: leading({BROAD_MIX: broad_mix}),
+        LARGE_DATABASE: leading({LARGE_DATABASE: large_database}),
     }
 
 

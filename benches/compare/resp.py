@@ -10,8 +10,9 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import Self
 
-from compare.workloads import VALUE_BYTES, Steps
+from compare.workloads import VALUE_BYTES, Collection, Steps
 from measure.generator import Failed
 
 REPLY_S_MAX = 30
@@ -23,8 +24,12 @@ LOAD_BATCH_KEYS = 1_000
 LOAD_STALL_S_MAX = 60
 #: The lines of a reply to `WAITAOF`: an array of two numbers.
 WAIT_LINES = 3
+#: The commands of `Steps` that reply with one string.
+STRING_REPLIES = ("GET ", "HGET ", "ZSCORE ")
 
 NEW_NUMBERS = itertools.count()
+
+type Reply = bytes | int | list[Reply] | None
 
 
 @dataclass(frozen=True)
@@ -45,14 +50,51 @@ def connect(port: int) -> socket.socket:
     return stream
 
 
+class Connection:
+    """A client that parses its replies, in RESP2. An error reply raises `Failed`."""
+
+    def __init__(self, stream: socket.socket) -> None:
+        self.stream = stream
+        self.replies = stream.makefile("rb", buffering=65_536)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.replies.close()
+        self.stream.close()
+
+    def ask(self, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
+        """Sends the commands as one pipeline."""
+        self.stream.sendall(b"".join(map(encode, commands)))
+        return [self.read() for _ in commands]
+
+    def read(self) -> Reply:
+        line = self.replies.readline()
+        rest = line[1:-2]
+        match line[:1]:
+            case b"$" | b"*" if rest == b"-1":
+                return None
+            case b"$":
+                return self.replies.read(int(rest) + 2)[:-2]
+            case b"*":
+                return [self.read() for _ in range(int(rest))]
+            case b":":
+                return int(rest)
+            case b"+":
+                return rest
+            case _:
+                raise Failed(rest.decode(errors="replace") or "the connection was closed")
+
+
 def call(port: int, *words: str) -> str:
     """Sends one command whose reply is not an array."""
-    with connect(port) as stream, stream.makefile("rb") as replies:
-        stream.sendall(encode([word.encode() for word in words]))
-        line = replies.readline().decode().strip()
-        if not line or line.startswith("-"):
-            raise Failed(f"{words[0]}: {line[1:] or 'the connection was closed'}")
-        return replies.read(max(0, int(line[1:]))).decode() if line.startswith("$") else line[1:]
+    with Connection(connect(port)) as connection:
+        try:
+            [reply] = connection.ask([[word.encode() for word in words]])
+        except Failed as failure:
+            raise Failed(f"{words[0]}: {failure}") from failure
+    return reply.decode() if isinstance(reply, bytes) else "" if reply is None else str(reply)
 
 
 def letters(count: int) -> bytes:
@@ -68,9 +110,34 @@ def receive(stream: socket.socket) -> bytes:
 
 def load(port: int, keys: int, progress: Callable[[int], None] = lambda _: None,
          value_bytes: int = VALUE_BYTES, prefix: str = "key:") -> None:
-    """Writes the keys in ascending order with `MSET`. A refused batch is repeated, because a store may push back."""
+    """Writes the keys in ascending order with `MSET`."""
     key = b"$%d\r\n%b%%0%dd\r\n" % (len(prefix) + DIGITS, prefix.encode(), DIGITS)
     pairs = [key + b"$%d\r\n%b\r\n" % (value_bytes, letters(value_bytes)) for _ in range(LOAD_BATCH_KEYS)]
+
+    def request(batch: range) -> bytes:
+        return b"*%d\r\n$4\r\nMSET\r\n" % (1 + 2 * len(batch)) + b"".join(pairs[:len(batch)]) % tuple(batch)
+
+    load_batches(port, keys, request, progress)
+
+
+def load_collection(port: int, collection: Collection, elements: int) -> None:
+    """Adds the elements in random order, as an application does over time."""
+    order = random.sample(range(elements), elements)
+
+    def element(number: int) -> list[bytes]:
+        text = collection.element.format(key=f"{number:0{DIGITS}}", any=random.randrange(elements),
+                                         value=letters(VALUE_BYTES).decode())
+        return text.encode().split()
+
+    def request(batch: range) -> bytes:
+        return encode([*collection.command.encode().split(), *(word for at in batch for word in element(order[at]))])
+
+    load_batches(port, elements, request)
+
+
+def load_batches(port: int, keys: int, request: Callable[[range], bytes],
+                 progress: Callable[[int], None] = lambda _: None) -> None:
+    """Sends one write for each batch of numbers below `keys`. A refused one is repeated: a store may push back."""
     waiting = collections.deque(range(first, min(first + LOAD_BATCH_KEYS, keys))
                                 for first in range(0, keys, LOAD_BATCH_KEYS))
     sent: collections.deque[tuple[socket.socket, range]] = collections.deque()
@@ -80,15 +147,14 @@ def load(port: int, keys: int, progress: Callable[[int], None] = lambda _: None,
         while waiting or sent:
             while waiting and idle:
                 stream, batch = idle.pop(), waiting.popleft()
-                head = b"*%d\r\n$4\r\nMSET\r\n" % (1 + 2 * len(batch))
-                stream.sendall(head + b"".join(pairs[:len(batch)]) % tuple(batch))
+                stream.sendall(request(batch))
                 sent.append((stream, batch))
             stream, batch = sent.popleft()
             reply = b""
             while not reply.endswith(b"\n"):
                 reply += receive(stream)
             idle.append(stream)
-            if reply == b"+OK\r\n":
+            if not reply.startswith(b"-"):
                 done, succeeded_at = done + len(batch), time.monotonic()
                 progress(done)
             elif time.monotonic() - succeeded_at > LOAD_STALL_S_MAX:
@@ -104,7 +170,7 @@ def reply_lines(commands: Sequence[str]) -> int:
     for command in commands:
         in_transaction &= command != "EXEC"
         # In a transaction, a command is also answered with QUEUED.
-        lines += 1 + command.startswith("GET ") + in_transaction
+        lines += 1 + command.startswith(STRING_REPLIES) + in_transaction
         if command.startswith("MGET "):
             lines += 2 * command.count(" ")
         in_transaction |= command == "MULTI"

@@ -14,8 +14,12 @@ FORMAT = 1
 EMULATED = "one-node-emulated"
 #: One node on the emulated disk, whose keys are not in memory.
 COLD_KEYS = "cold-keys"
+BROAD_MIX = "broad-mix"
+LARGE_DATABASE = "large-database"
+#: The sections that measure a number of operations, instead of a time.
+COUNTED = (BROAD_MIX, LARGE_DATABASE)
 #: The sections that the manual shows. They are short enough to renew for each release.
-LEADING = ("one-node", EMULATED, "three-nodes", COLD_KEYS)
+LEADING = ("one-node", EMULATED, "three-nodes", COLD_KEYS, *COUNTED)
 
 
 @dataclass
@@ -64,6 +68,10 @@ class Section:
     def was_run(self) -> bool:
         """False if the whole section was skipped."""
         return bool(self.samples or self.failures)
+
+    def has_failed(self, workload: str) -> bool:
+        """Whether it has failed on any system."""
+        return any(workload in failures for failures in self.failures.values())
 
     def by_round(self, system: str, workload: str, figure: str) -> dict[int, float]:
         return {sample.round: sample.figures[figure] for sample in self.samples

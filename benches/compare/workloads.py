@@ -35,8 +35,8 @@ class Steps:
     """Commands that each client sends together, again and again. One such step counts as one operation.
 
     In a command, `{key}` is a random number below `keys`, which is the same within a step, and `{any}` is one that is
-    drawn for each place. `{new}` is a number that no other step has, and `{value}` has `value_bytes` bytes. A `GET` or
-    an `MGET` must find its keys, and no other command may reply with a string or an array.
+    drawn for each place. `{new}` is a number that no other step has, and `{value}` has `value_bytes` bytes. A `GET`,
+    `MGET`, `HGET` or `ZSCORE` must find its data, and no other command may reply with a string or an array.
     """
 
     name: str
@@ -81,6 +81,16 @@ class Strings:
     prefix: str
     keys: int
     value_bytes: int
+
+
+@dataclass(frozen=True)
+class Collection:
+    """A long collection that is loaded in batches. Each element has the placeholders of `Steps`."""
+
+    name: str
+    title: str
+    command: str
+    element: str
 
 
 @dataclass(frozen=True)
@@ -190,6 +200,29 @@ COLD_KEYS = [
     on_strings("set", "`SET` of 400 bytes", "SET short:{key} {value}", SHORT_STRINGS),
     on_strings("set-4k", "`SET` of 4 kB", "SET long:{key} {value}", LONG_STRINGS),
 ]
+
+LARGE_KEYS = 2_000_000
+#: The length of each collection of the large database.
+LARGE_ELEMENTS = 500_000
+#: The operations of one measurement in it.
+LARGE_OPS = 150_000
+LOAD_STRINGS = "load-strings"
+LARGE_COLLECTIONS = [
+    Collection("load-hash", "Load a field of the hash", command="HSET profiles", element="user:{key} {value}"),
+    Collection("load-sorted-set", "Load a member of the sorted set", command="ZADD ranking",
+               element="{any} player:{key}"),
+]
+LARGE_DATABASE = [
+    Steps("get", "`GET`", GET, writes=False, keys=LARGE_KEYS, pipeline=16),
+    Steps("hget", "`HGET`", ("HGET profiles user:{key}",), writes=False, keys=LARGE_ELEMENTS, pipeline=16),
+    Steps("zscore", "`ZSCORE`", ("ZSCORE ranking player:{key}",), writes=False, keys=LARGE_ELEMENTS, pipeline=16),
+    Steps("set", "`SET`", SET, keys=LARGE_KEYS, pipeline=16),
+    Steps("hset", "`HSET`", ("HSET profiles user:{key} {value}",), keys=LARGE_ELEMENTS, pipeline=16),
+    Steps("zadd", "`ZADD` of a new score", ("ZADD ranking {any} player:{key}",), keys=LARGE_ELEMENTS, pipeline=16),
+]
+#: The title of each row of the large database, by its name.
+LARGE_ROWS = {LOAD_STRINGS: "Load a string", **{it.name: it.title for it in LARGE_COLLECTIONS},
+              **{it.name: it.title for it in LARGE_DATABASE}}
 
 #: The first is the unit in which the others are shown.
 COMMANDS = [

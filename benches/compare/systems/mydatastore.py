@@ -6,10 +6,14 @@ from pathlib import Path
 from compare import resp
 from measure.lab import Lab
 
-from .system import REPLICAS, System
+from . import certificates
+from .system import REPLICAS, Ports, System
 
 NODES = range(1, REPLICAS + 1)
 SEQUENCER_LEVEL = 10
+#: Two ports of the lab's first node. Each further node has the next ones.
+DATABASE_PORT = 6101
+HTTP_PORT = 8101
 
 
 class MyDataStore(System):
@@ -33,10 +37,19 @@ class MyDataStore(System):
             lab.environment["MYDATASTORE_IO_THREADS"] = str(self.setup.io_threads)
         if self.setup.memory_mib:
             lab.environment["MYDATASTORE_MEMORY_MAX"] = f"{self.setup.memory_mib}MiB"
+        lab.environment |= certificates.environment(self.setup.certificates)
+        self.start_nodes(lab)
+
+    def start_nodes(self, lab: Lab) -> None:
         lab.start()
         # Paxos and the sequencer are off until a new cluster has raised its level.
         self.wait_until("the cluster has its feature level", lambda: all(
             lab.metrics(node)["feature_level"] >= SEQUENCER_LEVEL for node in NODES))
+
+    def reopen(self) -> None:
+        assert self.lab
+        self.lab.stop()
+        self.start_nodes(self.lab)
 
     def stop(self) -> None:
         if self.lab:
@@ -51,7 +64,7 @@ class MyDataStore(System):
 
     def database_port(self) -> int:
         """The port of the node that runs database 0, as the clients of the other systems use the primary."""
-        lab, first = self.lab, 6101 + self.setup.port_offset
+        lab, first = self.lab, DATABASE_PORT + self.setup.port_offset
         assert lab
 
         def sequencers() -> list[int]:
@@ -60,6 +73,12 @@ class MyDataStore(System):
         resp.call(first, "INCR", "first-write")
         self.wait_until("the database has a sequencer", sequencers)
         return first + sequencers()[0] - 1
+
+    def ports(self) -> Ports:
+        """HTTP goes to the node that runs database 0 too."""
+        database = self.database_port()
+        return Ports(database=database, cluster=self.port(), http=database + HTTP_PORT - DATABASE_PORT,
+                     authority=certificates.authority(self.setup.certificates))
 
 
 class MyDataStoreOs(MyDataStore):

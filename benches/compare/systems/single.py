@@ -1,10 +1,12 @@
 """One server without replicas, as a new user starts it."""
 
 from compare import resp
+from measure import processes
 
+from . import certificates
 from .kvrocks import Kvrocks
 from .mydatastore import MyDataStore
-from .system import System
+from .system import Ports, System
 from .valkey import Valkey
 
 #: The ports of `mydatastore start`. The others move with the first.
@@ -25,8 +27,19 @@ class SingleMyDataStore(System):
 
     def start(self) -> None:
         self.spawn([port + self.setup.port_offset for port in START_PORTS],
-                   "start", "--bind", "127.0.0.1", "--port", self.port(), "--dir", self.directory / "data")
+                   "start", "--bind", "127.0.0.1", "--port", self.port(), "--dir", self.directory / "data",
+                   environment=certificates.environment(self.setup.certificates))
         self.wait_until("the node takes writes", lambda: resp.call(self.port(), "INCR", "first-write"))
+
+    def ports(self) -> Ports:
+        return Ports(database=self.port(), cluster=START_PORTS[1] + self.setup.port_offset,
+                     http=START_PORTS[2] + self.setup.port_offset,
+                     authority=certificates.authority(self.setup.certificates))
+
+    def reopen(self) -> None:
+        processes.end(self.servers[0])
+        self.servers.clear()
+        self.start()
 
 
 class SingleValkey(Valkey):

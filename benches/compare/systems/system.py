@@ -36,6 +36,21 @@ class Setup:
     keys: int = KEYS
     memory_mib: int | None = None
     io_threads: int | None = None
+    #: Whether Valkey rewrites its log when that has grown.
+    rewrites_log: bool = True
+    #: The directory of the files with which MyDataStore accepts TLS.
+    certificates: Path | None = None
+
+
+@dataclass(frozen=True)
+class Ports:
+    """All ways to reach a system. What it lacks is None."""
+
+    database: int
+    cluster: int | None = None
+    http: int | None = None
+    #: The certificate of the CA, if the port of the databases also accepts TLS.
+    authority: Path | None = None
 
 
 class System:
@@ -89,6 +104,12 @@ class System:
         """Where clients of a standalone Redis connect."""
         return self.port()
 
+    def ports(self) -> Ports:
+        return Ports(database=self.database_port())
+
+    def reopen(self) -> None:
+        """Restarts a store whose data is on disk, so that it no longer has the loaded keys among its recent writes."""
+
     def stop(self) -> None:
         for server in self.servers:
             # Its group includes a child that rewrites a log.
@@ -133,7 +154,7 @@ class System:
     def output(self, *arguments: str) -> str:
         return subprocess.run([self.binary, *arguments], capture_output=True, text=True, timeout=60).stdout
 
-    def spawn(self, ports: Iterable[int], *arguments: object) -> None:
+    def spawn(self, ports: Iterable[int], *arguments: object, environment: dict[str, str] | None = None) -> None:
         """Starts a server that will listen on these ports."""
         for port in ports:
             # Otherwise the benchmark could write to a server that is not its own.
@@ -142,7 +163,8 @@ class System:
             except OSError as error:
                 raise Failed(f"port {port} is in use; choose another --port-offset") from error
         clean = {name: value for name, value in os.environ.items() if not name.startswith(("MYDATASTORE_", "REDIS_"))}
-        self.servers.append(processes.start([self.binary, *map(str, arguments)], self.directory / "log", env=clean))
+        command = [self.binary, *map(str, arguments)]
+        self.servers.append(processes.start(command, self.directory / "log", env=clean | (environment or {})))
 
     def wait_until(self, what: str, holds: Callable[[], object]) -> None:
         deadline = time.monotonic() + WAIT_S_MAX

@@ -13,7 +13,9 @@ class Valkey(PrimaryWithReplicas):
         return "Redis" if self.output("--version").startswith("Redis") else "Valkey", self.version()
 
     def options(self) -> list[object]:
-        return ["--save", "", "--repl-diskless-sync-delay", 0, "--appendonly", "yes", "--appendfsync", "always"]
+        rewriting = [] if self.setup.rewrites_log else ["--auto-aof-rewrite-percentage", 0]
+        return ["--save", "", "--repl-diskless-sync-delay", 0, "--appendonly", "yes", "--appendfsync", "always",
+                *rewriting]
 
 
 class ValkeyWait(Valkey):
