@@ -22,6 +22,7 @@ use crate::coordinator::read::Hedging;
 use crate::coordinator::relay::Relays;
 use crate::coordinator::retries::RequestIds;
 use crate::coordinator::shared_quorum::SharedQuorum;
+use crate::net::digests::LargeDigests;
 use crate::net::exchange::{ReplicaReply, ReplicaRequest};
 use crate::net::links::{Direction, LinkId, Links};
 use crate::observe::ability::Abilities;
@@ -81,6 +82,7 @@ pub struct Core {
     pub(crate) shared_quorum: Option<SharedQuorum>,
     /// Reads that ask another replica at the end of the turn, each with the replica's index.
     pub(crate) conditional_reads: Vec<(u64, usize)>,
+    pub(crate) large_digests: LargeDigests,
     /// The keys of the cursors that this node has issued.
     pub cursors: Cursors,
     pub(crate) hinting: Hinting,
@@ -138,6 +140,7 @@ impl Core {
             hedging: Hedging::default(),
             shared_quorum: None,
             conditional_reads: Vec::new(),
+            large_digests: LargeDigests::default(),
             local_requests: VecDeque::new(),
             local_replies: VecDeque::new(),
             large_writes: LargeWrites::new(budget),

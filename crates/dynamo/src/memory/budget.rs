@@ -44,6 +44,8 @@ pub struct Budget {
     pub decoded_trees: usize,
     /// Each of the two generations of recent Paxos results.
     pub recent_results: usize,
+    /// The large values whose digests are kept for quorum reads. Most are in a cache anyway.
+    pub digested: usize,
     /// The Merkle leaves of the epoch index.
     pub epoch_index: usize,
     /// Each of the two indexes of garbage collection.
@@ -148,6 +150,7 @@ impl Budget {
             disk_reads: share(32, usize::MAX),
             reads_in_flight: share(8 * MIB, store.reads_in_flight),
             read_ahead: share(64, 64 * MIB),
+            digested: share(64, 64 * MIB),
             copy_window: share(32, 32 * MIB),
             copy_run: share(32, 48 * MIB),
             promised: share(8, usize::MAX),

@@ -29,10 +29,12 @@ impl Core {
     /// Sends the reads that have waited for this node's own replica.
     pub fn send_conditional_reads(&mut self, hooks: &mut dyn Hooks, now: MachineTime) {
         self.shared_quorum = None;
+        self.large_digests.expire(now.mono_ns);
         if self.conditional_reads.is_empty() {
             return;
         }
         let now = self.time.corrected(now);
+        let held_bytes_max = self.config.memory.budget().digested;
         let mut waiting = std::mem::take(&mut self.conditional_reads);
         for (id, index) in waiting.drain(..) {
             if matches!(self.pending.get(id), Some(Pending::SharedRead(it)) if it.own.is_none()) {
@@ -49,7 +51,10 @@ impl Core {
                 })) => (*node, (&*key, own.record.as_ref())),
                 _ => continue,
             };
-            let entry = Entry::Read(Cow::Borrowed(key), Fingerprint::of(record));
+            let known = Fingerprint::of(record, |record| {
+                self.large_digests.of(record, held_bytes_max)
+            });
+            let entry = Entry::Read(Cow::Borrowed(key), known);
             let sent = self
                 .links
                 .send_entry(node, self.rings.version(), id, &entry);
@@ -86,7 +91,11 @@ impl Core {
         else {
             return false;
         };
-        if !known.matches(record.as_ref()) && !planted!(AnyRecordConfirmed) {
+        let held_bytes_max = self.config.memory.budget().digested;
+        let is_same = known.matches(record.as_ref(), |record| {
+            self.large_digests.of(record, held_bytes_max)
+        });
+        if !is_same && !planted!(AnyRecordConfirmed) {
             return false;
         }
         if let Some(record) = record {

@@ -5,6 +5,7 @@
 //! - [`distance`]: the round trips to the peers; [`window`]: how much may be in flight.
 
 mod batched;
+pub(crate) mod digests;
 mod distance;
 pub mod exchange;
 pub mod handshake;

@@ -55,10 +55,10 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// That of a record, or of its absence.
-    pub fn of(record: Option<&Record>) -> Fingerprint {
+    /// That of a record, or of its absence. `digest_of` gives the result of [`Record::digest`].
+    pub fn of(record: Option<&Record>, digest_of: impl FnOnce(&Record) -> Digest) -> Fingerprint {
         record.map_or_else(Fingerprint::default, |record| {
-            let Digest(digest) = record.digest();
+            let Digest(digest) = digest_of(record);
             Fingerprint {
                 version: record.version,
                 digest: [digest as u64, (digest >> 64) as u64],
@@ -67,8 +67,13 @@ impl Fingerprint {
     }
 
     /// Whether it is that of this record.
-    pub fn matches(&self, record: Option<&Record>) -> bool {
-        record.is_none_or(|it| it.version == self.version) && *self == Fingerprint::of(record)
+    pub fn matches(
+        &self,
+        record: Option<&Record>,
+        digest_of: impl FnOnce(&Record) -> Digest,
+    ) -> bool {
+        record.is_none_or(|record| record.version == self.version)
+            && *self == Fingerprint::of(record, digest_of)
     }
 }
 
@@ -234,7 +239,10 @@ mod tests {
             1 => Entry::Written,
             2 => {
                 let key = vec![b'k'; KEY_BYTES_MAX >> random.below(16)];
-                Entry::Read(Cow::Owned(key.into()), Fingerprint::of(Some(&record(1))))
+                Entry::Read(
+                    Cow::Owned(key.into()),
+                    Fingerprint::of(Some(&record(1)), Record::digest),
+                )
             }
             _ => Entry::Same {
                 settled: Epoch(random.draw()),
@@ -320,7 +328,8 @@ mod tests {
         let all = || records.iter().map(Some).chain([None]);
         for one in all() {
             for other in all() {
-                assert_eq!(Fingerprint::of(one).matches(other), one == other);
+                let fingerprint = Fingerprint::of(one, Record::digest);
+                assert_eq!(fingerprint.matches(other, Record::digest), one == other);
             }
         }
     }
