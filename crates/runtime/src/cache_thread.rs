@@ -1,13 +1,14 @@
 //! The thread that resizes the caches, as [`CacheShares`] decides.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mds_node::PageCache;
 use mds_node::memory::{CacheShares, Memory};
 use mds_storage::store::StoreReader;
 use mds_types::cache::Resizable;
+use parking_lot::Mutex;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,18 +31,21 @@ pub(crate) struct CacheThread {
 impl Caches {
     pub(crate) fn spawn(self) -> std::io::Result<CacheThread> {
         let (stop, stopped) = mpsc::channel();
+        let bases = [
+            Some(self.memory.budget().page_cache),
+            self.record_base_bytes,
+            self.record_base_bytes.map(mds_storage::large_cache_bytes),
+        ];
+        let shares = Mutex::new(CacheShares::new(bases.into_iter().flatten()));
+        let shared = Arc::new((self, shares));
         let thread = crate::spawn_thread("mds-caches", move || {
-            let bases = [
-                Some(self.memory.budget().page_cache),
-                self.record_base_bytes,
-                self.record_base_bytes.map(mds_storage::large_cache_bytes),
-            ];
-            let mut shares = CacheShares::new(bases.into_iter().flatten());
+            let (caches, shares) = &*shared;
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Some(store) = self.store.get() {
-                    let [records, large_records] = store.caches();
-                    self.resize([&self.pages, records, large_records], &mut shares);
+                if let Some(store) = caches.store.get() {
+                    let shared = Arc::downgrade(&shared);
+                    store.resize_caches_with(move || resize_for_flush(&shared));
                 }
+                caches.resize(&mut shares.lock());
             }
         })?;
         let thread = Some(thread);
@@ -49,7 +53,11 @@ impl Caches {
     }
 
     /// A cache without a share is left alone.
-    fn resize(&self, caches: [&dyn Resizable; 3], shares: &mut CacheShares) {
+    fn resize(&self, shares: &mut CacheShares) {
+        let Some([records, large_records]) = self.store.get().map(StoreReader::caches) else {
+            return;
+        };
+        let caches: [&dyn Resizable; 3] = [&self.pages, records, large_records];
         let usages = caches.map(Resizable::usage);
         let before = shares.capacities();
         shares.step(&usages, self.memory.refusals(), || {
@@ -64,6 +72,15 @@ impl Caches {
         }
         if has_evicted {
             self.memory.release();
+        }
+    }
+}
+
+fn resize_for_flush(shared: &Weak<(Caches, Mutex<CacheShares>)>) {
+    if let Some((caches, shares)) = shared.upgrade().as_deref() {
+        let mut shares = shares.lock();
+        if !shares.is_held_back() {
+            caches.resize(&mut shares);
         }
     }
 }

@@ -22,10 +22,12 @@
 //! loses without a trace can still be here, so the scrub looks beneath it, and what is to be
 //! rebuilt is forgotten first.
 
+mod intake;
 mod large;
 mod shard;
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
@@ -34,6 +36,7 @@ use mds_types::prefetch::prefetch;
 use mds_types::{PartitionId, Record, planted};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
+use self::intake::Intake;
 use self::large::LargeRecords;
 use self::shard::Shard;
 use crate::prefetch::{GROUP_KEYS, Hashes};
@@ -49,9 +52,6 @@ const RECORD_BYTES_MAX: usize = 16 * 1024;
 pub fn large_cache_bytes(cache_bytes_max: usize) -> usize {
     cache_bytes_max / 3
 }
-
-/// The keys of one table that are not here yet may fill one part in so many of the cache.
-const NEW_KEYS_PART: usize = 2;
 
 /// Each shard has a lock and its share of the bytes. They are many, because a lookup waits while
 /// its shard is resized.
@@ -70,6 +70,8 @@ pub(crate) struct RecordCache {
     shards: Box<[Mutex<Shard>]>,
     bytes_max: AtomicUsize,
     pub(crate) large: LargeRecords,
+    /// Gives the caches the capacities that are due now.
+    pub(crate) resize: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// How often something was taken in or forgotten. Held while a lookup's finding comes in.
     changes: RwLock<u64>,
     /// The hash function of the tables, so that one hash prefetches in both.
@@ -88,6 +90,7 @@ impl RecordCache {
             shards: (0..shards).map(shard).collect(),
             bytes_max: bytes_max.into(),
             large: LargeRecords::new(large_cache_bytes(bytes_max)),
+            resize: OnceLock::new(),
             changes: RwLock::new(0),
             hashing: KeyHashing(secret),
         }
@@ -128,15 +131,17 @@ impl RecordCache {
         }
     }
 
-    /// Takes in the records of a table that is about to go; `step` hears of each by its number. So
-    /// that a large table does not push out all that is read, only some of its new keys come in.
+    /// Takes in the records of a table that is about to go; `step` hears of each by its number.
+    /// [`Intake`] decides which of its new keys come in.
     pub(crate) fn take_in(&self, table: &Table, step: impl Fn(usize)) {
         if self.shards.is_empty() {
             return;
         }
         self.change();
-        let (mut at, mut new_bytes) = (0, 0);
-        let mut new_large_bytes = 0;
+        let mut at = 0;
+        let resize = || self.resize.get().map_or((), |resize| resize());
+        let mut new_short = Intake::new(|| self.bytes_max.load(Relaxed), resize);
+        let mut new_large = Intake::new(|| self.large.capacity(), resize);
         for group in table.entries().chunks(GROUP_KEYS) {
             group.iter().for_each(|entry| prefetch(&entry.encoded[..]));
             let hashes = Hashes::of(group.iter().map(|entry| self.hashing.of(entry.key())));
@@ -145,13 +150,14 @@ impl RecordCache {
                 step(at);
                 at += 1;
                 let was_large = self.large.remove(hash);
-                if entry.is_live_key && !entry.gone && entry.encoded.len() > RECORD_BYTES_MAX {
-                    new_large_bytes += if was_large { 0 } else { entry.encoded.len() };
-                    if was_large || new_large_bytes <= self.large.capacity() / NEW_KEYS_PART {
-                        // The table's buffer holds other records too.
-                        let encoded = Bytes::copy_from_slice(&entry.encoded);
-                        self.large.insert(hash, entry.partition, encoded);
-                    }
+                if entry.is_live_key
+                    && !entry.gone
+                    && entry.encoded.len() > RECORD_BYTES_MAX
+                    && (was_large || new_large.admits(entry.encoded.len()))
+                {
+                    // The table's buffer holds other records too.
+                    let encoded = Bytes::copy_from_slice(&entry.encoded);
+                    self.large.insert(hash, entry.partition, encoded);
                 }
                 let Some(mut shard) = self.shard(hash) else {
                     return;
@@ -162,11 +168,13 @@ impl RecordCache {
                     if !planted!(CacheKeepsOld) {
                         shard.insert(hash, entry.partition, &entry.encoded);
                     }
-                } else if new_bytes < self.bytes_max.load(Relaxed) / NEW_KEYS_PART {
-                    new_bytes += entry.encoded.len();
+                } else if new_short.admits(entry.encoded.len()) {
                     shard.insert(hash, entry.partition, &entry.encoded);
                 }
             }
+            // No shard is locked here.
+            new_short.make_room();
+            new_large.make_room();
         }
     }
 
@@ -297,6 +305,23 @@ mod tests {
         cache.take_in(&table(&records), |_| {});
         let found = ["kept", "last", "4999"].map(|key| hlc(&cache, key));
         assert_eq!(found, [Some(1), Some(2), None]);
+    }
+
+    #[test]
+    fn a_table_larger_than_the_cache_comes_in_whole_if_the_cache_may_grow() {
+        let cache = std::sync::Arc::new(RecordCache::new(512 * 1024, 7));
+        let weak = std::sync::Arc::downgrade(&cache);
+        let resize = move || {
+            let cache = weak.upgrade().unwrap();
+            cache.set_capacity((2 * cache.usage().live_bytes).max(512 * 1024));
+        };
+        assert!(cache.resize.set(Box::new(resize)).is_ok());
+        let keys: Vec<String> = (0..5_000).map(|key| format!("{key:0200}")).collect();
+        let records: Vec<_> = keys.iter().map(|key| (&key[..], 2, false)).collect();
+        cache.take_in(&table(&records), |_| {});
+        let cached = keys.iter().filter_map(|key| hlc(&cache, key)).count();
+        // The index is lossy.
+        assert!(cached > 4_950, "{cached}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Gives the memory that nothing else needs to the caches.
 //!
 //! Each cache starts with its share of the [`Budget`](super::Budget), which is its **base**. Once a
-//! second the node measures its process and its machine, and sets new capacities.
+//! second, and while a flush fills them, the node measures its process and its machine, and sets new capacities.
 //!
 //! **Invariants**
 //!
@@ -103,6 +103,11 @@ impl CacheShares {
     /// The capacity of each cache.
     pub fn capacities(&self) -> Vec<usize> {
         self.shares.iter().map(|share| share.capacity).collect()
+    }
+
+    /// Whether a recent refusal keeps the caches at their bases. Its time is counted in steps.
+    pub fn is_held_back(&self) -> bool {
+        self.steps_at_base > 0
     }
 
     /// Sets the capacities from the state of each cache, and the node's refusals since its start.

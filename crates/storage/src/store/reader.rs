@@ -38,6 +38,11 @@ impl StoreReader {
         [&self.shared.cache, &self.shared.cache.large]
     }
 
+    /// Has flushes call `resize` while they add records to the caches. Only the first call counts.
+    pub fn resize_caches_with(&self, resize: impl Fn() + Send + Sync + 'static) {
+        self.shared.cache.resize.get_or_init(|| Box::new(resize));
+    }
+
     /// The newest record of a key, tombstones included. May read the disk.
     ///
     /// # Errors
