@@ -58,9 +58,6 @@ pub(super) fn reset(call: &mut Call<'_>) -> Planned {
 
 pub(super) fn select(call: &mut Call<'_>) -> Planned {
     call.conn.space = selected(call)?;
-    if let Space::Database(database) = call.conn.space {
-        call.shared.keyspaces.of(call.conn.space).select(database);
-    }
     ok()
 }
 

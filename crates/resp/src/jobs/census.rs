@@ -22,7 +22,6 @@ pub(crate) struct Census {
     pub(super) space: Space,
     /// The client's database.
     selected: Option<u8>,
-    databases: DatabaseCount,
     has_several_replicas: bool,
     walk: Walk,
     /// The requests of the walk that are in flight.
@@ -56,7 +55,6 @@ impl Census {
         Census {
             space,
             selected: of_client.database(),
-            databases,
             has_several_replicas: config.replicas > 1,
             walk: Walk::new(kind, 0, end),
             walking: 0,
@@ -69,12 +67,7 @@ impl Census {
 
     /// Notes that a client's count begins. That of a script is not noted.
     pub(crate) fn begin(&mut self, now: Now, keyspaces: &mut Keyspaces) {
-        let keyspace = keyspaces.of(self.space);
-        if let Some(selected) = self.selected {
-            keyspace.select(selected);
-            self.walk.skipped = keyspace.known_empty(now, self.databases);
-        }
-        keyspace.begin(now);
+        keyspaces.of(self.space).begin(now);
         self.since_ns = Some(now.mono_ns);
     }
 

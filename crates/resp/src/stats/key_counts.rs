@@ -3,12 +3,11 @@
 //! A count usually reads the store's totals, so each `INFO` has its own. It reads all keys where
 //! those are missing. While counts are that slow, clients get the last result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mds_node::api::Now;
 use mds_types::Census;
-use mds_types::database::{DatabaseCount, DatabaseSet};
 
 use crate::connection::space::Space;
 
@@ -18,10 +17,6 @@ const REST_TIMES: u64 = 20;
 
 /// Clients wait for a count until it has run for so long.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// A database that was empty, and that no client of this node has selected, is not counted again
-/// for this long.
-const EMPTY_FOR: Duration = Duration::from_secs(1);
 
 /// Whether clients have waited long enough for the count that began at this time.
 pub(crate) fn is_overdue(since_ns: u64, now: Now) -> bool {
@@ -40,9 +35,6 @@ pub(crate) struct Keyspace {
     /// The duration and the end of the last count.
     took_ns: u64,
     ended_ns: u64,
-    /// The databases that clients have selected, and when all were last counted.
-    selected: DatabaseSet,
-    all_counted_ns: Option<u64>,
 }
 
 impl Keyspace {
@@ -53,30 +45,6 @@ impl Keyspace {
             .first()
             .is_some_and(|since_ns| is_overdue(*since_ns, now));
         !is_stuck && now.mono_ns >= self.next_ns
-    }
-
-    /// Notes that a client has selected a database.
-    pub(crate) fn select(&mut self, database: u8) {
-        self.selected.insert(database);
-    }
-
-    /// The databases that a count which begins now may leave out.
-    pub(crate) fn known_empty(&mut self, now: Now, databases: DatabaseCount) -> BTreeSet<u16> {
-        let age = |since_ns| Duration::from_nanos(now.mono_ns.saturating_sub(since_ns));
-        if self
-            .all_counted_ns
-            .is_none_or(|since_ns| age(since_ns) >= EMPTY_FOR)
-        {
-            self.all_counted_ns = Some(now.mono_ns);
-            return BTreeSet::new();
-        }
-        // Until that count has ended, nothing is known to be empty.
-        let is_known = Some(self.counted_ns) >= self.all_counted_ns;
-        let is_empty = |database: &u8| {
-            let keys = self.counted.get(database).map_or(0, |census| census.keys);
-            is_known && keys == 0 && *database != 0 && !self.selected.contains(*database)
-        };
-        databases.all().filter(is_empty).map(u16::from).collect()
     }
 
     /// A count begins.
@@ -150,23 +118,6 @@ mod tests {
             mono_ns: seconds * 1_000_000_000,
             ..Now::default()
         }
-    }
-
-    #[test]
-    fn only_unselected_databases_that_were_just_found_empty_are_left_out() {
-        let mut keyspace = Keyspace::default();
-        let left_out =
-            |keyspace: &mut Keyspace, now| keyspace.known_empty(now, DatabaseCount::BASE);
-        assert!(left_out(&mut keyspace, at(5)).is_empty());
-        assert!(left_out(&mut keyspace, at(5)).is_empty());
-        let one_key = Census {
-            keys: 1,
-            ..Census::default()
-        };
-        keyspace.end(at(5).mono_ns, at(5), Some([(1, one_key)].into()));
-        keyspace.select(2);
-        assert!(left_out(&mut keyspace, at(5)).into_iter().eq(3..16));
-        assert!(left_out(&mut keyspace, at(6)).is_empty());
     }
 
     #[test]
