@@ -1,6 +1,6 @@
 //! Backups: their format, and the flows that write, check, prune and restore them. No I/O.
 //!
-//! `docs/reference/formats.md` specifies the bytes.
+//! `FORMAT.md` of this crate specifies the bytes.
 //!
 //! | Module | Content |
 //! |---|---|

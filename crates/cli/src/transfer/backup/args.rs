@@ -46,7 +46,7 @@ Environment:
   AWS_REGION                                  the bucket's region
   AWS_ENDPOINT_URL                            a server that is compatible with S3
 
-docs/backups.md lists the other variables for S3.
+docs/reference/backups.md lists the other variables for S3.
 
 Exit codes: 0 success; 1 damage was found or skipped, there is no key, or there is no \
 restore; 2 usage error, wrong key, newer format, damaged backup, a time that the location \
