@@ -2,13 +2,14 @@
 
 import contextlib
 import dataclasses
+import resource
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from compare import one_core, resp
-from compare.mix import cases, clients, replies
+from compare.mix import cases, clients, replies, search
 from compare.mix.cases import Case, Route, Template
 from compare.mix.commands import Batch, Source
 from compare.resp import Driven, Reply
@@ -57,10 +58,9 @@ def measure_pair(run: Run, setup: Setup, nodes: int, data: dict[Template, list[B
             return
         with run.attempt(MyDataStore.name), one_core.shared_with([pid for system in loaded for pid in system.pids()]):
             targets = [target_of(system) for system in loaded]
-            for case in cases.ALL:
-                # A case without the peer's replies is unchecked, so any failure counts as ours and fails the run.
-                with run.attempt(MyDataStore.name, case.name_on(nodes)):
-                    measure_case(run, targets, case, nodes)
+            measure_cases(run, targets, cases.BEFORE_SEARCHES, nodes)
+            load_products(targets)
+            measure_cases(run, targets, cases.SEARCHES, nodes)
 
 
 def load(system: System, data: dict[Template, list[Batch]]) -> None:
@@ -76,11 +76,29 @@ def load(system: System, data: dict[Template, list[Batch]]) -> None:
         resp.call(system.database_port(), "SCRIPT", "LOAD", script)
 
 
+def load_products(targets: Sequence[Target]) -> None:
+    products = search.products()
+    for target in targets:
+        with clients.connected(target.ports) as client:
+            client.send([[search.CREATE_INDEX], *products] if target.ports.has_search else products)
+        settle(target.system)
+
+
 def target_of(system: System) -> Target:
     ports = system.ports()
     settle(system)
     empty = [timed(system, lambda: Driven(ops=1, per_s=0), settles=True) for _ in range(EMPTY_MEASUREMENTS)]
     return Target(system=system, ports=ports, empty_us=min(figures["cpu_us"] for figures in empty))
+
+
+def measure_cases(run: Run, targets: Sequence[Target], members: Sequence[Case], nodes: int) -> None:
+    for case in members:
+        if case.route is Route.COMMAND_LINE and not all(target.ports.command_line for target in targets):
+            run.skip("The cases of the command line need valkey-cli or redis-cli beside the server.")
+            continue
+        # A case without the peer's replies is unchecked, so any failure counts as ours and fails the run.
+        with run.attempt(MyDataStore.name, case.name_on(nodes)):
+            measure_case(run, targets, case, nodes)
 
 
 def measure_case(run: Run, targets: Sequence[Target], case: Case, nodes: int) -> None:
@@ -106,9 +124,19 @@ def measure_case(run: Run, targets: Sequence[Target], case: Case, nodes: int) ->
                 run.record(target.system.name, case.name_on(nodes), figures)
 
 
-def measure(target: Target, client: clients.Client, batches: Sequence[Batch], ops: int) -> Measured:
+def ended_children_us() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (usage.ru_utime + usage.ru_stime) * 1e6
+
+
+def measure(target: Target, client: clients.Client | clients.CommandLine, batches: Sequence[Batch],
+            ops: int) -> Measured:
     received: list[Reply] = []
+    children_before_us = ended_children_us()
     figures = timed_count(target.system, ops=ops, work=lambda: received.extend(client.send(batches)))
     # In a very short trial, the correction could exceed what was measured.
     figures["cpu_us"] -= min(target.empty_us / ops, figures["cpu_us"] / 2)
+    if isinstance(client, clients.CommandLine):
+        figures["client_us"] = (ended_children_us() - children_before_us) / ops
+        figures["cpu_us"] += figures["client_us"]
     return Measured(figures=figures, replies=received)

@@ -245,7 +245,7 @@ def broad_mix(section: Section) -> str:
     return paragraphs(
         table([f"CPU time to {peer}'s, geometric mean", "Cases", *heads], rows),
         each_case(f"CPU time in µs (ratio to {peer})", (case for members in families.values() for case in members)),
-        each_case(f"CPU time in µs (ratio to {peer} on its plain port)", cases.OTHER_ROUTES))
+        each_case(f"CPU time in µs (ratio to {peer} on its plain port)", cases.EXTRA))
 
 
 def large_ratio(section: Section, name: str) -> float | None:

@@ -1,7 +1,7 @@
 """The data and the cases of the broad mix. A case's name is its key in the results."""
 
 import hashlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from compare.mix import replies
@@ -24,6 +24,9 @@ SHORT = 500
 LONG = 50_000
 ELEMENT_BYTES = 24
 BITS = 8_000_000
+PRODUCTS = 5_000
+#: The number of products that a search finds, which is also the default limit of `FT.SEARCH`.
+FOUND = 10
 #: A day and a half, so that the whole days that remain do not change during a run.
 LIFETIME_S = 129_600
 
@@ -36,12 +39,14 @@ SCRIPTS = {
 
 
 class Route(Enum):
-    """How a client reaches MyDataStore. The peer always gets the commands on its plain port."""
+    """How a client reaches MyDataStore. The peer is always reached on its plain port."""
 
     DATABASE = auto()
     CLUSTER = auto()
     TLS = auto()
     HTTP = auto()
+    COMMAND_LINE = auto()
+    SEARCH = auto()
 
 
 @dataclass(frozen=True)
@@ -214,11 +219,24 @@ WRITES = [
          pipelined(call_of("limit") + " limit:{key}", ops=1_600, keys=SHORT)),
 ]
 
-#: These are not part of any mean, because the peer does less work.
 OTHER_ROUTES = [
     Case(f"{command.lower()}-{route.name.lower()}", ROUTES, f"`{command}` {where}", template, route=route)
     for route, where in ((Route.CLUSTER, "on the Cluster port"), (Route.TLS, "over TLS"), (Route.HTTP, "over HTTP"))
     for command, template in (("GET", GET), ("SET", SET))
+]
+
+COMMAND_LINE = [
+    Case(f"{name}-command-line", ROUTES, f"`mydatastore {name}`, with the client's process", replace(template, ops=100),
+         route=Route.COMMAND_LINE)
+    for name, template in (("get", GET), ("put", SET))
+]
+
+#: `search.py` turns these operations into the commands of each system.
+SEARCHES = [
+    Case(f"search-{name}", ROUTES, f"`FT.SEARCH` for {what}, {FOUND} of {PRODUCTS:,} hashes",
+         Template(operation, ops=300, keys=PRODUCTS // FOUND), form=replies.hashes, route=Route.SEARCH)
+    for name, what, operation in (("tag", "a tag", "brand brand{key}"),
+                                  ("range", "a numeric range", "price {key}0 {key}9"))
 ]
 
 LARGE_WRITES = [
@@ -228,5 +246,8 @@ LARGE_WRITES = [
 ]
 
 COMPARABLE = [*READS, *WRITES, *LARGE_WRITES]
+#: These are not part of any mean, because the peer does other work.
+EXTRA = [*OTHER_ROUTES, *COMMAND_LINE, *SEARCHES]
 #: The order of a run. Reads find the data as it was loaded, and no other case pays for flushing the large writes.
-ALL = [*READS, *WRITES, *OTHER_ROUTES, *LARGE_WRITES]
+#: The searches follow with data of their own, so that no other case pays for their index.
+BEFORE_SEARCHES = [*READS, *WRITES, *OTHER_ROUTES, *COMMAND_LINE, *LARGE_WRITES]

@@ -4,11 +4,13 @@ import contextlib
 import http.client
 import socket
 import ssl
+import subprocess
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from compare import resp
+from compare.mix import search
 from compare.mix.cases import CHANNEL, CURSOR, Route
 from compare.mix.commands import Batch, Command
 from compare.resp import Reply
@@ -38,6 +40,32 @@ class HttpConnection(resp.Connection):
         if response.status != http.client.OK:
             raise Failed(f"HTTP status {response.status}: {body.decode(errors='replace')}")
         return body if name == b"GET" else b"OK"
+
+
+@dataclass(frozen=True)
+class CommandLine:
+    """Starts a process for each `GET` and `SET` of database 0, and returns the replies that Redis gives to them."""
+
+    ports: Ports
+
+    def send(self, batches: Sequence[Batch]) -> list[Reply]:
+        return [self.run(*map(bytes.decode, command)) for batch in batches for command in batch]
+
+    def run(self, name: str, *arguments: str) -> Reply:
+        assert self.ports.command_line
+        if self.ports.http:
+            words = [{"GET": "get", "SET": "put"}[name], "--node", f"127.0.0.1:{self.ports.http}", "--db", "0"]
+        else:
+            words = ["-e", "-h", "127.0.0.1", "-p", str(self.ports.database), name]
+        try:
+            # The environment could name a user or a password.
+            done = subprocess.run([self.ports.command_line, *words, *arguments], stdin=subprocess.DEVNULL,
+                                  capture_output=True, env={}, timeout=resp.REPLY_S_MAX)
+        except subprocess.TimeoutExpired as error:
+            raise Failed(str(error)) from error
+        if done.returncode:
+            raise Failed(f"exit code {done.returncode}: {done.stderr.decode(errors='replace')}")
+        return done.stdout.removesuffix(b"\n") if name == "GET" else b"OK"
 
 
 @dataclass(frozen=True)
@@ -83,11 +111,17 @@ def connection_on(route: Route, ports: Ports) -> resp.Connection:
         return HttpConnection(resp.connect(ports.http))
     if route is Route.TLS and ports.authority:
         return resp.Connection(encrypted(resp.connect(ports.database), ports.authority))
+    if route is Route.SEARCH:
+        kind = search.IndexConnection if ports.has_search else search.PlainKeysConnection
+        return kind(resp.connect(ports.database))
     return resp.Connection(resp.connect(ports.database))
 
 
 @contextlib.contextmanager
-def connected(ports: Ports, route: Route = Route.DATABASE, subscribers: int = 0) -> Iterator[Client]:
+def connected(ports: Ports, route: Route = Route.DATABASE, subscribers: int = 0) -> Iterator[Client | CommandLine]:
+    if route is Route.COMMAND_LINE:
+        yield CommandLine(ports)
+        return
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(connection_on(route, ports)) for _ in range(1 + subscribers)]
         if route is Route.CLUSTER and not ports.cluster:

@@ -23,6 +23,13 @@ def fields(reply: Reply) -> object:
     return dict(zip(reply[::2], reply[1::2], strict=False)) if isinstance(reply, list) else reply
 
 
+def hashes(reply: Reply) -> object:
+    """Pairs of a key and its `fields`, in any order."""
+    if not isinstance(reply, list):
+        return reply
+    return [[fields(part) for part in pair] for pair in sorted(reply, key=repr) if isinstance(pair, list)]
+
+
 def whole_days(reply: Reply) -> object:
     """A time to live. The servers are not asked in the same second."""
     return reply // SECONDS_PER_DAY if isinstance(reply, int) else reply

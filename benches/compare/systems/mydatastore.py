@@ -78,7 +78,8 @@ class MyDataStore(System):
         """HTTP goes to the node that runs database 0 too."""
         database = self.database_port()
         return Ports(database=database, cluster=self.port(), http=database + HTTP_PORT - DATABASE_PORT,
-                     authority=certificates.authority(self.setup.certificates))
+                     authority=certificates.authority(self.setup.certificates), has_search=True,
+                     command_line=self.binary)
 
 
 class MyDataStoreOs(MyDataStore):

@@ -34,7 +34,8 @@ class SingleMyDataStore(System):
     def ports(self) -> Ports:
         return Ports(database=self.port(), cluster=START_PORTS[1] + self.setup.port_offset,
                      http=START_PORTS[2] + self.setup.port_offset,
-                     authority=certificates.authority(self.setup.certificates))
+                     authority=certificates.authority(self.setup.certificates), has_search=True,
+                     command_line=self.binary)
 
     def reopen(self) -> None:
         processes.end(self.servers[0])

@@ -51,6 +51,9 @@ class Ports:
     http: int | None = None
     #: The certificate of the CA, if the port of the databases also accepts TLS.
     authority: Path | None = None
+    has_search: bool = False
+    #: The program of its client for the command line.
+    command_line: str | None = None
 
 
 class System:

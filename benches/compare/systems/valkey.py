@@ -1,6 +1,9 @@
 """Valkey, or Redis if `--valkey` names a redis-server."""
 
-from .system import PrimaryWithReplicas
+import shutil
+from pathlib import Path
+
+from .system import Ports, PrimaryWithReplicas
 
 
 class Valkey(PrimaryWithReplicas):
@@ -16,6 +19,11 @@ class Valkey(PrimaryWithReplicas):
         rewriting = [] if self.setup.rewrites_log else ["--auto-aof-rewrite-percentage", 0]
         return ["--save", "", "--repl-diskless-sync-delay", 0, "--appendonly", "yes", "--appendfsync", "always",
                 *rewriting]
+
+    def ports(self) -> Ports:
+        beside = Path(self.binary).parent
+        return Ports(database=self.port(),
+                     command_line=shutil.which(beside / "valkey-cli") or shutil.which(beside / "redis-cli"))
 
 
 class ValkeyWait(Valkey):
