@@ -313,7 +313,7 @@ mod tests {
             for chunk in &encoded.chunks {
                 prop_assert_eq!(Token::all_in(chunk).count() % 2, 0);
             }
-            let pair = |member: &Vec<u8>| (Reply::Bulk(member.clone().into()), Reply::double(score));
+            let pair = |name: &Vec<u8>| (Reply::Bulk(name.clone().into()), Reply::double(score));
             prop_assert_eq!(encoded.decode(), Reply::Pairs(members.iter().map(pair).collect()));
         }
 

@@ -116,7 +116,8 @@ mod tests {
         let elements = format!(" {}", "e".repeat(1_000)).repeat(1_000);
         db.run(&words(&format!("RPUSH k{elements}"))).unwrap();
         let stored: Vec<_> = db.into_results().collect();
-        // 1 MB of pages makes 15 measurements, each of which finds one byte less.
+        // 1 MB of pages makes 15 measurements, each of which finds one unit less.
+        const UNIT: usize = 200_000;
         for (free, command, is_stopped) in [
             (100, "LRANGE k 0 -1", false),
             (20, "LRANGE k 0 -1", true),
@@ -132,7 +133,7 @@ mod tests {
                 db.place(key, found);
             }
             let free = AtomicUsize::new(free);
-            let free = Arc::new(move || free.fetch_sub(1, Relaxed));
+            let free = Arc::new(move || free.fetch_sub(1, Relaxed) * UNIT);
             db.limit_memory(&PageCache::new(1 << 20).with_free_memory(free));
             let reply = db.run(&words(command));
             assert_eq!(db.is_out_of_memory(), is_stopped, "{command}");

@@ -81,6 +81,11 @@ impl Reply {
     pub fn decoded(self) -> Reply {
         match self {
             Reply::Encoded(encoded) => encoded.decode(),
+            Reply::Array(parts) => Reply::Array(parts.into_iter().map(Reply::decoded).collect()),
+            Reply::ByKey(parts) => {
+                let decoded = |(key, part): (Reply, Reply)| (key, part.decoded());
+                Reply::ByKey(parts.into_iter().map(decoded).collect())
+            }
             other => other,
         }
     }

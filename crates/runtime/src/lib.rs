@@ -5,7 +5,7 @@
 //! | data | core, client and peer sockets | everything a request needs, in turns ([`data_loop`]) |
 //! | io | sockets, if there are such threads | system calls, TLS, parsing ([`io_threads`]) |
 //! | read, walk | nothing | read what is not in memory ([`read_thread`]) |
-//! | store | the store's writing end | merges, one sync per group ([`store_thread`], [`store_turns`]) |
+//! | store | the store's writing end | merges and syncs ([`store_thread`], [`store_turns`]) |
 //! | flush | the flusher | brings what the log holds into the engine |
 //! | caches | nothing | gives spare memory to the caches ([`cache_thread`]) |
 //! | control | gossip, Raft, the peer port | who is reachable, who is a member ([`control_loop`]) |

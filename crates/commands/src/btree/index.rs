@@ -149,7 +149,7 @@ impl Leaf {
         &'a self,
         page: &'a [u8],
         places: Range<usize>,
-    ) -> impl Iterator<Item = &'a [u8]> {
+    ) -> impl DoubleEndedIterator<Item = &'a [u8]> {
         let start_of = |place| {
             self.starts
                 .get(place)
@@ -236,7 +236,7 @@ impl Inner {
         &'a self,
         page: &'a [u8],
         places: &Range<usize>,
-    ) -> impl Iterator<Item = Child<'a>> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = Child<'a>> + use<'a> {
         let count_to = |place| self.children.partition_point(|start| start.before <= place);
         let first = count_to(places.start).saturating_sub(1);
         (first..count_to(places.end)).filter_map(move |at| self.child(page, at))

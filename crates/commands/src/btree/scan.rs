@@ -30,20 +30,35 @@ pub(crate) enum Direction {
     Backward,
 }
 
+impl Direction {
+    fn each<T>(
+        self,
+        mut items: impl DoubleEndedIterator<Item = T>,
+        visit: impl FnMut(T) -> Scanned,
+    ) -> Scanned {
+        match self {
+            Direction::Forward => items.try_for_each(visit),
+            Direction::Backward => items.rev().try_for_each(visit),
+        }
+    }
+}
+
 /// The pages of one scan.
 #[derive(Clone, Copy)]
 struct Scanner<'a> {
     pages: &'a Pages,
+    direction: Direction,
     is_long: bool,
     /// The levels that may still follow.
     depth: usize,
 }
 
 impl<E: Entry> Tree<E> {
-    fn scanner(&self, is_long: bool) -> Scanner<'_> {
+    fn scanner(&self) -> Scanner<'_> {
         Scanner {
             pages: &self.pages,
-            is_long,
+            direction: Direction::Forward,
+            is_long: false,
             depth: DEPTH_MAX,
         }
     }
@@ -51,7 +66,7 @@ impl<E: Entry> Tree<E> {
     /// Visits the entries at these positions in their order, until `visit` fails. The pages that
     /// it reads enter the cache.
     pub(crate) fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Scanned {
-        self.root.scan(self.scanner(false), places, visit)
+        self.root.scan(self.scanner(), places, visit)
     }
 
     /// Copies the entries at these positions into a reply. `add` gets each in its encoded form.
@@ -71,42 +86,16 @@ impl<E: Entry> Tree<E> {
             return Err(OUT_OF_MEMORY.into());
         }
         reply.expect(reply_bytes);
-        let scanner = self.scanner(bytes > SHORT_BYTES_MAX);
+        let scanner = Scanner {
+            direction,
+            is_long: bytes > SHORT_BYTES_MAX,
+            ..self.scanner()
+        };
         let visit = &mut |entry: &[u8]| {
             add(reply, entry);
             Ok(())
         };
-        match direction {
-            Direction::Forward => self.root.scan(scanner, places, visit),
-            Direction::Backward => self.scan_backward(scanner, places, visit),
-        }
-    }
-
-    /// Scans short ranges from the last to the first, and reverses a copy of each.
-    fn scan_backward(
-        &self,
-        scanner: Scanner<'_>,
-        places: Range<usize>,
-        visit: Visit<'_>,
-    ) -> Scanned {
-        let step = (SHORT_BYTES_MAX / self.bytes_of(1).max(1)).max(1);
-        let mut copied = Vec::with_capacity(self.bytes_of(step.min(places.len())));
-        let mut starts = Vec::with_capacity(step.min(places.len()));
-        let mut end = places.end;
-        while end > places.start && !self.pages.reader.waits() {
-            let start = end.saturating_sub(step).max(places.start);
-            self.root.scan(scanner, start..end, &mut |entry| {
-                starts.push(copied.len());
-                copied.extend_from_slice(entry);
-                Ok(())
-            })?;
-            while let Some(start) = starts.pop() {
-                visit(&copied[start..])?;
-                copied.truncate(start);
-            }
-            end = start;
-        }
-        Ok(())
+        self.root.scan(scanner, places, visit)
     }
 
     /// The entry at a position. Unless entries are large, no page is decoded.
@@ -137,32 +126,40 @@ fn first_entry<E: Entry>(bytes: &[u8]) -> &[u8] {
 
 impl<E: Entry> Node<E> {
     fn scan(&self, scanner: Scanner<'_>, places: Range<usize>, visit: Visit<'_>) -> Scanned {
+        let direction = scanner.direction;
         let links = match self {
             Node::Inner(links) => links,
             Node::Leaf(leaf) => {
-                let mut places = places.start..places.end.min(leaf.len());
-                return places.try_for_each(|place| visit(&leaf.encoded(place)));
+                let places = places.start..places.end.min(leaf.len());
+                return direction.each(places, |place| visit(&leaf.encoded(place)));
             }
         };
-        let mut child = 0..0_usize;
-        for link in links {
-            child = child.end..child.end.saturating_add(link.entries);
+        let first = match direction {
+            Direction::Forward => 0,
+            Direction::Backward => {
+                (links.iter()).fold(0, |sum, link| link.entries.saturating_add(sum))
+            }
+        };
+        let mut child = first..first;
+        direction.each(links.iter(), |link| {
+            child = match direction {
+                Direction::Forward => child.end..child.end.saturating_add(link.entries),
+                Direction::Backward => child.start.saturating_sub(link.entries)..child.start,
+            };
             let Some(places) = within(&places, child.clone()) else {
-                continue;
+                return Ok(());
             };
             let is_skimmed = link.is_skimmed() && link.updates.is_empty();
             let Some(page) = link.page.filter(|_| is_skimmed) else {
-                link.node(scanner.pages).scan(scanner, places, visit)?;
-                continue;
+                return link.node(scanner.pages).scan(scanner, places, visit);
             };
             let buffered = Buffered {
                 steps: link.buffer.steps::<E>(),
                 entry_at: &|start| first_entry::<E>(link.buffer.bytes_from(start)),
                 below: &|places, visit| scanner.scan::<E>((page, link.hash), places, visit),
             };
-            buffered.scan(places, visit)?;
-        }
-        Ok(())
+            buffered.scan(direction, places, visit)
+        })
     }
 }
 
@@ -193,24 +190,29 @@ impl Scanner<'_> {
             return Ok(());
         };
         match page.index.as_ref().map(|index| &index.content) {
-            Some(Content::Leaf(leaf)) => leaf.entries(&page.bytes, places).try_for_each(visit),
+            Some(Content::Leaf(leaf)) => self
+                .direction
+                .each(leaf.entries(&page.bytes, places), visit),
             Some(Content::Inner(_)) if page.bytes.first() == Some(&INNER_UPDATED) => {
                 let node = Node::<E>::of_page(&page).unwrap_or_default();
                 node.scan(self, places, visit)
             }
             Some(Content::Inner(inner)) => {
-                inner.children(&page.bytes, &places).try_for_each(|child| {
-                    let link = &child.link;
-                    let buffered = Buffered {
-                        steps: child.steps,
-                        entry_at: &|start| first_entry::<E>(&page.bytes[start..]),
-                        below: &|places, visit| {
-                            self.scan::<E>((link.page, link.hash), places, visit)
-                        },
-                    };
-                    let covered = child.before..child.before.saturating_add(link.entries);
-                    within(&places, covered).map_or(Ok(()), |places| buffered.scan(places, visit))
-                })
+                self.direction
+                    .each(inner.children(&page.bytes, &places), |child| {
+                        let link = &child.link;
+                        let buffered = Buffered {
+                            steps: child.steps,
+                            entry_at: &|start| first_entry::<E>(&page.bytes[start..]),
+                            below: &|places, visit| {
+                                self.scan::<E>((link.page, link.hash), places, visit)
+                            },
+                        };
+                        let covered = child.before..child.before.saturating_add(link.entries);
+                        within(&places, covered).map_or(Ok(()), |places| {
+                            buffered.scan(self.direction, places, visit)
+                        })
+                    })
             }
             None => Ok(()),
         }
@@ -269,23 +271,30 @@ impl Buffered<'_, '_> {
         pieces
     }
 
-    fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Scanned {
+    fn scan(&self, direction: Direction, places: Range<usize>, visit: Visit<'_>) -> Scanned {
         // Most short ranges are only shifted.
         if let Some(shifted) = self.shifted(&places) {
             return (self.below)(shifted, visit);
         }
         let pieces = self.pieces(places);
-        let mut place = pieces[0].places.start;
-        let end = pieces[pieces.len() - 1].places.end;
+        let places = pieces[0].places.start..pieces[pieces.len() - 1].places.end;
+        match direction {
+            Direction::Forward => self.scan_forward(&pieces, places, visit),
+            Direction::Backward => self.scan_backward(&pieces, places, visit),
+        }
+    }
+
+    /// Visits the buffer's entry at the end of a piece.
+    fn end_piece(&self, piece: &Piece, visit: Visit<'_>) -> Scanned {
+        (piece.then).map_or(Ok(()), |start| visit((self.entry_at)(start as usize)))
+    }
+
+    fn scan_forward(&self, pieces: &[Piece], places: Range<usize>, visit: Visit<'_>) -> Scanned {
+        let mut place = places.start;
         let mut pieces = pieces.iter().peekable();
-        let end_piece = |piece: &Piece, visit: Visit<'_>| {
-            piece
-                .then
-                .map_or(Ok(()), |start| visit((self.entry_at)(start as usize)))
-        };
-        (self.below)(place..end, &mut |entry| {
+        (self.below)(places, &mut |entry| {
             while let Some(piece) = pieces.next_if(|piece| piece.places.end <= place) {
-                end_piece(piece, visit)?;
+                self.end_piece(piece, visit)?;
             }
             if pieces
                 .peek()
@@ -296,6 +305,26 @@ impl Buffered<'_, '_> {
             place += 1;
             Ok(())
         })?;
-        pieces.try_for_each(|piece| end_piece(piece, visit))
+        pieces.try_for_each(|piece| self.end_piece(piece, visit))
+    }
+
+    fn scan_backward(&self, pieces: &[Piece], places: Range<usize>, visit: Visit<'_>) -> Scanned {
+        let mut place = places.end;
+        let mut shown = place..place;
+        let mut pieces = pieces.iter().rev();
+        (self.below)(places, &mut |entry| {
+            place = place.saturating_sub(1);
+            while place < shown.start
+                && let Some(piece) = pieces.next()
+            {
+                self.end_piece(piece, visit)?;
+                shown = piece.places.clone();
+            }
+            if shown.contains(&place) {
+                visit(entry)?;
+            }
+            Ok(())
+        })?;
+        pieces.try_for_each(|piece| self.end_piece(piece, visit))
     }
 }

@@ -59,11 +59,12 @@ fn a_string_stays_one_record_if_pages_would_not_help() {
 }
 
 #[test]
-fn wide_leaves_are_split_when_a_part_changes() {
+fn wide_leaves_are_split_when_parts_keep_changing() {
     let (mut bench, mut text) = (Bench::default(), text(300_000));
     for command in [&format!("SET k {text} EX 5"), "EXPIRE k 9", "APPEND k x"] {
         written(&mut bench, command);
     }
+    written(&mut bench, &format!("SETRANGE k 0 {}", "o".repeat(5_000)));
     let part = "p".repeat(5_000);
     assert!(written(&mut bench, &format!("SETRANGE k 0 {part}")) < 10_000);
     text.replace_range(..part.len(), &part);

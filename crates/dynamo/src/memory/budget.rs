@@ -127,7 +127,8 @@ impl Budget {
             engine_cache: share(48, EngineOptions::default().cache_bytes as usize),
             engine_pinned: limit.map_or(EngineOptions::default().pinned_bytes, pinned_bytes_of)
                 as usize,
-            record_cache: share(32, store.cache_bytes_max),
+            // A 32nd, together with the cache of large records.
+            record_cache: share(43, store.cache_bytes_max),
             page_cache: long_collections - decoded_trees,
             decoded_trees,
             recent_results: share(128, 24 * MIB),

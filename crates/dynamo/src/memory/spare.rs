@@ -1,7 +1,8 @@
 //! Gives the memory that nothing else needs to the caches.
 //!
 //! Each cache starts with its share of the [`Budget`](super::Budget), which is its **base**. Once a
-//! second, and while a flush fills them, the node measures its process and its machine, and sets new capacities.
+//! second, and while a flush fills them, the node measures its process and its machine, and sets
+//! new capacities.
 //!
 //! **Invariants**
 //!

@@ -32,7 +32,7 @@ pub(crate) struct LargeDigests {
 }
 
 impl LargeDigests {
-    /// The same as [`Record::digest`]. Values of up to `bytes_max` are held in all.
+    /// The [digest](Record::digest) of a record. Values of up to `bytes_max` are held in all.
     pub(crate) fn of(&mut self, record: &Record, bytes_max: usize) -> Digest {
         let Some(value) = record
             .value()

@@ -268,10 +268,10 @@ fn a_small_database_has_its_exact_size_before_its_keys_are_counted() {
 #[test]
 fn the_size_of_a_large_database_waits_for_its_count_or_is_refused() {
     let (mut trio, [first, second, third]) = first_used_without_a_replica();
-    let value = Bytes::from(vec![0; 1024 * 1024]);
-    for name in ["a", "b", "c", "d", "e"] {
+    let value = Bytes::from(vec![0; 256 * 1024]);
+    for name in 0..20 {
         let put = Op::Put {
-            key: key(name),
+            key: key(&name.to_string()),
             value: value.clone(),
             expires_at_ms: None,
         };
@@ -285,7 +285,7 @@ fn the_size_of_a_large_database_waits_for_its_count_or_is_refused() {
     assert_eq!(ask(&mut trio, second, command("INCR other")), "1");
     assert_eq!(trio.answer(tag), None);
     trio.enter(5);
-    assert_eq!(text_of(wait(&mut trio, tag)), "6");
+    assert_eq!(text_of(wait(&mut trio, tag)), "21");
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn the_name_the_expiry_and_a_range_of_a_large_string_change_without_its_content(
         keys: vec![key("k"), key("other")],
         program: Program::builtin(["RENAME", "k", "other"]),
     };
-    assert_eq!(ask(&mut trio, second, rename), "OK");
+    assert_eq!(ask(&mut trio, second, rename), "Ok");
     assert!(logged(&mut trio) - before < 16 * 1024);
     assert_eq!(
         ask(&mut trio, second, command("GETRANGE other 499998 500008")),

@@ -104,7 +104,10 @@ fn a_large_hash_writes_through_only_from_its_feature_level() {
         let has_updates = pages_with_updates(&mut trio) > 0;
         assert_eq!(has_updates, level == FeatureLevel::WRITE_THROUGH);
         let values = vec![Reply::Bulk(level.to_string().into()); 800];
-        assert_eq!(trio.command(2, "HVALS h"), Ok(Reply::Array(values)));
+        assert_eq!(
+            trio.command(2, "HVALS h").map(Reply::decoded),
+            Ok(Reply::Array(values))
+        );
     }
 }
 

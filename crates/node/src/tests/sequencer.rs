@@ -48,7 +48,7 @@ pub(super) fn text_of(result: Result<Outcome, RequestError>) -> String {
         other => format!("{other:?}"),
     };
     match result {
-        Ok(Outcome::Updated { reply, .. }) => match &reply {
+        Ok(Outcome::Updated { reply, .. }) => match &reply.decoded() {
             Reply::Array(all) => all.iter().map(text).collect::<Vec<_>>().join(" "),
             reply => text(reply),
         },

@@ -125,6 +125,15 @@ fn check(stored: &Stored, model: &Model, random: &mut SplitMix64) -> Option<()> 
         read.extend(Entry::take(&mut Bytes::copy_from_slice(entry)));
         Ok(())
     });
+    let backward = std::cell::RefCell::new(Vec::new());
+    let mut unused = crate::Encoder::new(crate::Aggregate::Array);
+    let direction = crate::btree::Direction::Backward;
+    let shown = tree.show(places.clone(), direction, &mut unused, |_, entry| {
+        let entry = Entry::take(&mut Bytes::copy_from_slice(entry))?;
+        backward.borrow_mut().insert(0, entry);
+        Some(())
+    });
+    (shown.is_ok() && entries[places.clone()] == backward.into_inner()).then_some(())?;
     let is_read = scanned.is_ok() && entries[places] == read;
     (is_read && tree.iter().eq(&entries) && !tree.is_short_of_pages()).then_some(())
 }

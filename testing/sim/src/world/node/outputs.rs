@@ -112,6 +112,13 @@ impl Driver for Outputs<'_> {
             if tag.front == FRONT_RESP {
                 self.front.on_done(now, tag, result, core);
             } else if let Some(Call { asker, asked }) = self.calls.remove(&tag.id) {
+                let result = result.map(|outcome| match outcome {
+                    Outcome::Updated { reply, version } => {
+                        let reply = reply.decoded();
+                        Outcome::Updated { reply, version }
+                    }
+                    other => other,
+                });
                 if let (Some(asked), Ok(outcome)) = (asked, &result) {
                     note_told(self.name.0, asked, outcome, self.env);
                 }
