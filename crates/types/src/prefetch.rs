@@ -24,6 +24,15 @@ pub fn prefetch_up_to<T: ?Sized>(value: &T, bytes_max: usize) {
     }
 }
 
+/// Starts to load the memory that follows a slice of a larger buffer.
+#[inline]
+pub fn prefetch_behind(slice: &[u8]) {
+    let end = slice.as_ptr_range().end;
+    for at in (0..2 * BYTES_MAX).step_by(LINE_BYTES) {
+        prefetch_line(end.wrapping_add(at));
+    }
+}
+
 #[cfg(target_arch = "x86_64")]
 #[inline]
 fn prefetch_line(address: *const u8) {

@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 
 use lsm_tree::SeqNo;
+use mds_types::prefetch::prefetch_behind;
 
 use super::blob::BlobRef;
 use super::lookup::Wait;
@@ -62,6 +63,8 @@ pub(super) fn visit(
     let cached = |place| tree.heads.lock().heads.get(&place).copied();
     for entry in live_entries(&version, SeqNo::MAX, from, to, &tree.health) {
         let entry = entry?;
+        // The next entries of its block.
+        prefetch_behind(&entry.value);
         let key = &entry.key.user_key[..];
         let goes_on = match BlobRef::of(&entry)? {
             None => visitor(key, Head::of(&entry.value)),
