@@ -54,7 +54,7 @@ use super::store_thread::{DoneQueue, OpenedStore};
 use super::store_turns::{BatchSender, StoreTurns};
 use super::{clock, local_store, peers, pipelines};
 use crate::listener::{ClientPort, listener_task};
-use crate::throttle::{RequestThreads, recent_processor_time};
+use crate::throttle::RequestThreads;
 
 /// A stopping node waits this long for what is in flight; what is then unanswered is answered as
 /// unknown or not ready. Less than HTTP takes to drain, so that its callers hear it too.
@@ -243,7 +243,6 @@ pub(super) fn run_thread(
 
 /// The first task of the event loop.
 async fn run(parts: DataLoopParts) -> std::io::Result<()> {
-    mds_exec::limit_time(recent_processor_time);
     let (run_done, runs_done) = mpsc::unbounded_channel();
     let budget = *parts.memory.budget();
     if let Some(limit) = budget.limit {

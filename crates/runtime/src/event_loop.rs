@@ -10,6 +10,7 @@
 //! 2. One thread at a time runs the tasks. Tokio's single-threaded scheduler ensures this, and
 //!    synchronises each change of the thread.
 //! 3. No task shares an `Rc` or a cell with a thread-local variable across an `await`.
+//! 4. Thread-local settings are made in [`EventLoop::run_until`], so that both threads have them.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -17,6 +18,8 @@ use std::task::{Context, Poll};
 use parking_lot::RwLock;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
+
+use crate::throttle::recent_processor_time;
 
 /// A task that is not `Send`, and moves only together with all other tasks of its loop.
 pub(crate) struct LoopTask<F>(Pin<Box<F>>);
@@ -66,6 +69,7 @@ impl EventLoop {
     /// Runs the tasks until a future is ready. While another thread runs them, it only waits.
     /// `None` if the loop has ended.
     pub(crate) fn run_until<T>(&self, end: impl Future<Output = T> + Send) -> Option<T> {
+        mds_exec::limit_time(recent_processor_time);
         Some(self.0.read().as_ref()?.block_on(end))
     }
 
@@ -80,5 +84,18 @@ impl EventLoop {
 impl Drop for EventLoop {
     fn drop(&mut self) {
         self.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_have_a_time_limit_on_any_thread_that_runs_the_loop() {
+        let event_loop = EventLoop::new().unwrap();
+        let task = event_loop.start(|| async { mds_exec::has_time_limit() });
+        let run = move || event_loop.run_until(task.unwrap());
+        assert!(std::thread::spawn(run).join().unwrap().unwrap().unwrap());
     }
 }

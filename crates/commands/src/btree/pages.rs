@@ -104,7 +104,8 @@ const SMALL_CACHE_BYTES: usize = 16 * 1024 * 1024;
 const SMALL_HASH_FACTOR: usize = 5;
 
 /// A database stores a string in one record up to this many times [`Sizes::whole_bytes_max`].
-const WHOLE_STRING_FACTOR: usize = 16;
+/// Most cached values are shorter, and are only written and read whole, where pages cost more.
+const WHOLE_STRING_FACTOR: usize = 64;
 
 impl Sizes {
     /// The longest string that a database stores in one record. The length, the expiry and the name

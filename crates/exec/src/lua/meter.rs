@@ -55,6 +55,11 @@ pub fn limit_time(clock: fn() -> Duration) {
     CLOCK.set(Some(clock));
 }
 
+/// Whether [`limit_time`] was called on this thread.
+pub fn has_time_limit() -> bool {
+    CLOCK.get().is_some()
+}
+
 /// What a command's scripts may use up together.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Allowance {

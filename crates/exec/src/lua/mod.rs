@@ -52,7 +52,7 @@ pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy, check_loa
 pub use listings::{Listings, NO_LISTINGS};
 pub use meter::{
     Allowance, DATABASE_TIME_MAX, DATABASE_TIME_MIN, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX,
-    limit_time,
+    has_time_limit, limit_time,
 };
 pub use needs::Needs;
 pub use scan::PageRequest;

@@ -56,7 +56,7 @@ fn many_large_values_are_written_and_read_at_once_while_a_small_read_passes() {
 #[test]
 fn the_name_the_expiry_and_a_range_of_a_large_string_change_without_its_content() {
     let (mut trio, [first, second, _]) = sequenced();
-    let value = "0123456789".repeat(VALUE_BYTES / 10);
+    let value = "0123456789".repeat(200_000);
     let set = Op::Put {
         key: key("k"),
         value: value.clone().into(),
