@@ -173,7 +173,8 @@ pub(super) fn spawn(
     let flush_thread = spawn_thread("mds-flush", move || {
         flush_loop(&flusher, &reader, &pokes, &flushed_tx, &flush_done)
     })?;
-    let (waiting_poke, waiting_done) = (poke.clone(), done.clone());
+    let waiting_poke = poke.clone();
+    let waiting_done = done.clone();
     io.set_wait_for_flusher(Box::new(move || {
         // A flusher that waits for room is not waited for.
         if waiting_done.short().flush.is_some() {
