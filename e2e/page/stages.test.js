@@ -293,10 +293,28 @@ test('output is listed or counted, also that of loading', async () => {
     'loaded [1]',
   )
   await check(page, printing(21_000))
-  assert.match((await output(/the last 200/).textContent()) ?? '', /line 21000$|later lines are missing/)
+  assert.match((await output(/the last 200 of 21\D?000/).textContent()) ?? '', /line 21000$/)
+  assert.equal(await page.getByText('the recording ends here').count(), 0)
   await check(page, "for (let i = 0; i < 250; i++) console.log(i); throw 'early'")
   assert.match(await page.locator('#verdict').innerText(), /loaded \(the first 200 of 250 lines\)/)
   quiet()
+  await close()
+})
+
+test('code that prints a lot gets the verdict of code that does not', async () => {
+  const ticking = (/** @type {number} */ lines) => `export default class {
+    constructor(ctx) { ctx.setTimer(0, 1) }
+    onRequest() {}
+    onTimer(ctx, tick) {
+      for (let i = 0; i < ${lines}; i++) console.log(i)
+      if (tick === 20) throw 'enough'
+      ctx.setTimer(0, tick + 1)
+    }
+  }`
+  const { page, close } = await visit()
+  const verdict = await check(page, ticking(0))
+  assert.match(verdict, /enough/)
+  assert.equal(await check(page, ticking(10_000)), verdict)
   await close()
 })
 

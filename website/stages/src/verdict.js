@@ -158,9 +158,9 @@ export class VerdictPanel {
     const notes = this.#drawing.events.filter((event) => /^node \d+ notes: /.test(event.text ?? ''))
     const lines = notes.slice(-NOTES_MAX).map(({ at, text }) => `${at.toFixed(1).padStart(7)}  ${text}`)
     const isWhole = this.#drawing.events.some((event) => event.kind === 'broken')
+    const count = this.#drawing.events.find((event) => event.kind === 'cluster')?.notes ?? 0
     const remark =
-      !isWhole && 'The recording ends before the run does, so later lines are missing and not counted.'
-    if (lines.length > 0)
-      canvas.before(output('What your code printed', { lines, count: notes.length }, 'last', remark))
+      !isWhole && 'The recording ends before the run does, so later lines are counted, but not listed.'
+    if (count > 0) canvas.before(output('What your code printed', { lines, count }, 'last', remark))
   }
 }

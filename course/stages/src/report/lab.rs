@@ -3,13 +3,14 @@
 //! The recording has the events of `docs/internals/testing.md`, as far as they can be known of a
 //! node whose design is unknown. Some additions are for `page/drawing.js`: an event may bring its
 //! own sentence in `text`, a request has its `end`, its `outcome` and its `role`, and an event
-//! `report` with a `role` is shown among the requests.
+//! `report` with a `role` is shown among the requests. The event `cluster` counts the run's
+//! `notes`, including those that the recording leaves out.
 
 use std::time::Duration;
 
 use super::json::Object;
-use super::story::{DEADLINE, sentence};
-use super::{events_max, millis};
+use super::story::{DEADLINE, note_sentence, sentence};
+use super::{Excerpt, Line, millis};
 use crate::judge::Counterexample;
 use crate::request::{Request, Response};
 use crate::sim::history::{Operation, list};
@@ -27,14 +28,19 @@ pub(super) fn recording(example: &Counterexample, heading: &str) -> String {
         lines: Vec::new(),
     };
     let nodes: Vec<u32> = (1..=example.plan.nodes).collect();
+    let excerpt = Excerpt::of(example);
     let cluster = event(Duration::ZERO, "cluster")
         .text("heading", heading)
+        .raw("notes", excerpt.note_count)
         .raw("nodes", format_args!("{nodes:?}"));
     recorder.push(cluster);
-    let events = example.events();
-    let limit = events_max(example);
-    for (index, (at, happening)) in events.iter().enumerate().take(limit) {
-        recorder.record(index, *at, happening);
+    for line in &excerpt.lines {
+        match line {
+            Line::Event(index, at, happening) => recorder.record(*index, *at, happening),
+            Line::Note(note) => {
+                recorder.push(event(note.at, "note").text("text", &note_sentence(note)));
+            }
+        }
     }
     if let Some(at) = example.missed_deadline() {
         recorder.push(
@@ -43,7 +49,7 @@ pub(super) fn recording(example: &Counterexample, heading: &str) -> String {
                 .text("text", DEADLINE),
         );
     }
-    let last = match events.get(limit) {
+    let last = match excerpt.omitted_events.first() {
         Some((at, _)) => {
             event(*at, "note").text("text", "the recording ends here, the run does not")
         }

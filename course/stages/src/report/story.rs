@@ -3,6 +3,7 @@
 use super::millis;
 use crate::sim::claim::Claim;
 use crate::sim::history::{Operation, entry};
+use crate::sim::notes::Note;
 use crate::sim::trace::Event;
 use crate::system::Payload;
 
@@ -12,7 +13,14 @@ pub(super) const DEADLINE: &str = "the time is up";
 const SENTENCE_CHARS_MAX: usize = 300;
 
 pub(super) fn sentence(event: &Event, history: &[Operation]) -> String {
-    let mut text = full_sentence(event, history);
+    shortened(full_sentence(event, history))
+}
+
+pub(super) fn note_sentence(note: &Note) -> String {
+    shortened(format!("node {} notes: {}", note.node, note.text))
+}
+
+fn shortened(mut text: String) -> String {
     if let Some((end, _)) = text.char_indices().nth(SENTENCE_CHARS_MAX) {
         text.replace_range(end.., "…");
     }
@@ -63,7 +71,6 @@ pub(crate) fn full_sentence(event: &Event, history: &[Operation]) -> String {
             "node {node} applies {} at index {index}",
             entry(history, *request)
         ),
-        Event::Note(node, text) => format!("node {node} notes: {text}"),
     }
 }
 

@@ -1,9 +1,7 @@
 //! A failure as text.
 
-use std::time::Duration;
-
-use super::story::{DEADLINE, sentence};
-use super::{events_max, millis};
+use super::story::{DEADLINE, note_sentence, sentence};
+use super::{Excerpt, Line, millis};
 use crate::judge::{Counterexample, Failure};
 use crate::sim::trace::Event;
 
@@ -69,17 +67,25 @@ fn history(example: &Counterexample) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Every message, timer and record of the run.
+/// Every message, timer, record and note of the run.
 pub(crate) fn trace(example: &Counterexample) -> String {
-    let events = example.events();
-    let limit = events_max(example);
-    let line = |(at, event): &(Duration, Event)| {
-        let text = sentence(event, &example.run.history);
-        format!("{:8.1}  {text}\n", millis(*at))
+    let excerpt = Excerpt::of(example);
+    let show = |line: &Line| {
+        let (at, text) = match line {
+            Line::Event(_, at, event) => (*at, sentence(event, &example.run.history)),
+            Line::Note(note) => (note.at, note_sentence(note)),
+        };
+        format!("{:8.1}  {text}\n", millis(at))
     };
-    let mut text: String = events.iter().take(limit).map(line).collect();
-    if events.len() > limit {
-        text += &format!("({} more events)\n", events.len() - limit);
+    let mut text: String = excerpt.lines.iter().map(show).collect();
+    if !excerpt.omitted_events.is_empty() {
+        text += &format!("({} more events)\n", excerpt.omitted_events.len());
+    }
+    if excerpt.omitted_note_count > 0 {
+        text += &format!(
+            "(left out: {} of {} notes)\n",
+            excerpt.omitted_note_count, excerpt.note_count
+        );
     }
     text
 }

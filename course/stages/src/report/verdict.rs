@@ -160,12 +160,13 @@ impl Verdict {
 impl Explanation {
     fn of(failure: &Failure, heading: &str) -> Explanation {
         let example = &failure.example;
-        let has_events = !example.run.trace.events.is_empty();
+        let trace = &example.run.trace;
+        let is_empty = trace.events.is_empty() && trace.notes.kept.is_empty();
         Explanation {
             kind: example.violation.kind,
             sentence: example.violation.sentence.clone(),
             summary: text::summary(failure),
-            run: has_events.then(|| ShownRun {
+            run: (!is_empty).then(|| ShownRun {
                 trace: text::trace(example),
                 recording: lab::recording(example, heading),
             }),

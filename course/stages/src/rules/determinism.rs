@@ -1,11 +1,10 @@
-//! Two runs of one plan have the same events, apart from their notes.
+//! Two runs of one plan have the same events. Their notes may differ.
 
 use std::time::Duration;
 
 use super::{Kind, Violation, termination};
 use crate::report::story::full_sentence;
 use crate::sim::Run;
-use crate::sim::trace::Event;
 
 /// A quoted event is cut off after so many characters.
 const QUOTE_CHARS_MAX: usize = 300;
@@ -30,7 +29,6 @@ fn story(run: &Run) -> impl Iterator<Item = (Option<Duration>, String)> {
     let ending = termination::check(run).map_or_else(|halt| halt.sentence, |()| "the end".into());
     let events = run.trace.events.iter();
     events
-        .filter(|(_, event)| !matches!(event, Event::Note(..)))
         .map(|(at, event)| (Some(*at), full_sentence(event, &run.history)))
         .chain([(None, ending)])
 }

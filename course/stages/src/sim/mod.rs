@@ -18,6 +18,7 @@ mod clients;
 pub(crate) mod delay;
 mod disk;
 pub(crate) mod history;
+pub(crate) mod notes;
 mod panics;
 pub(crate) mod plan;
 mod queue;

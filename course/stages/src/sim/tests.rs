@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::call::Trouble;
 use super::history::Operation;
 use super::plan::{Act, Action, Plan, STALLED_SYNC};
-use super::trace::Event;
 use super::{Halt, Run, run};
 use crate::sim::delay::Delay;
 use crate::{Context, Node, NodeId, Request, RequestId, Response, System, Value};
@@ -185,8 +184,5 @@ fn a_panic_names_the_students_line_and_keeps_the_notes() {
     };
     assert!(message.starts_with("there is no node 9"), "{message}");
     assert!(message.contains(file!()), "{message}");
-    assert!(matches!(
-        run.trace.events.last(),
-        Some((_, Event::Note(..)))
-    ));
+    assert_eq!(run.trace.notes.kept[0].text, "about to fail");
 }

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::claim::Claim;
+use super::notes::Notes;
 use super::plan::Act;
 use crate::node::NodeId;
 use crate::system::Payload;
@@ -37,13 +38,13 @@ pub(crate) enum Event {
     SyncBegan(NodeId, Duration),
     /// A crash has lost so many records.
     RecordsLost(NodeId, usize),
-    Note(NodeId, String),
     Reported(NodeId, Claim),
 }
 
 #[derive(Default)]
 pub(crate) struct Trace {
     pub(crate) events: Vec<(Duration, Event)>,
+    pub(crate) notes: Notes,
 }
 
 impl Trace {

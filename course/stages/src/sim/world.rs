@@ -9,6 +9,7 @@ use super::call::{Call, Effect, Input, Trouble};
 use super::claim::Claim;
 use super::clients::{Clients, Intent};
 use super::disk::Disk;
+use super::notes::Note;
 use super::plan::{Act, CLIENT_DELAY, Plan, STALLED_SYNC, TIMEOUT};
 use super::queue::Queue;
 use super::topology::Topology;
@@ -316,7 +317,7 @@ impl World<'_> {
             // The notes lead up to the failure, so they are what the student wants to see.
             for effect in call.effects {
                 if let Effect::Note(text) = effect {
-                    self.record(Event::Note(node, text));
+                    self.note(node, text);
                 }
             }
             return Err(Halt::Failed {
@@ -377,7 +378,7 @@ impl World<'_> {
                 let crashes = self.machine(node).crashes;
                 self.schedule(duration, Due::SyncEnd { node, crashes });
             }
-            Effect::Note(text) => self.record(Event::Note(node, text)),
+            Effect::Note(text) => self.note(node, text),
             Effect::Report(claim) => self.report(node, claim),
         }
     }
@@ -481,5 +482,14 @@ impl World<'_> {
 
     fn record(&mut self, event: Event) {
         self.trace.events.push((self.now, event));
+    }
+
+    fn note(&mut self, node: NodeId, text: String) {
+        self.trace.notes.push(Note {
+            at: self.now,
+            events_before: self.trace.events.len(),
+            node,
+            text,
+        });
     }
 }
