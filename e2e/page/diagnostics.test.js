@@ -2,6 +2,7 @@
 // `mydatastore`. SHOTS=FOLDER keeps a picture of each screen.
 
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { after, before, test } from 'node:test'
@@ -96,6 +97,16 @@ test('one node shows the keys, commands, clients and disks of all', async () => 
     assert.equal(await page.locator('main img, .missing li').count(), 0)
     await fits(page, tab.split(' ')[0].toLowerCase())
   }
+  quiet()
+  await close()
+})
+
+test('a slow script is listed with its hash, and without an internal key', async () => {
+  const script = 'for i = 1, 3000000 do end'
+  await send([['EVAL', script, '0']])
+  const { page, quiet, close } = await open(browser, `${lab.url(1)}#/diagnostics`)
+  await page.getByRole('navigation', { name: 'Reports' }).getByText('Slow commands').click()
+  await says(page, '.report tbody tr', new RegExp(`eval ${hash('sha1', script)}node-2`))
   quiet()
   await close()
 })

@@ -51,7 +51,9 @@ pub(super) fn script_of(call: &Call<'_>, spec: &Spec) -> Result<Script, Cow<'sta
 }
 
 pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
-    scripts::run(call, script_of(call, spec)?)
+    let script = script_of(call, spec)?;
+    call.conn.slots.script = Some(String::from_utf8_lossy(call.arg(1)).into());
+    scripts::run(call, script)
 }
 
 pub(super) fn function(call: &mut Call<'_>) -> Planned {

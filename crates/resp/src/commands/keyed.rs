@@ -104,9 +104,12 @@ pub(crate) fn run_without_keys(
     said.ok_or_else(|| vec![idle_key(now)])
 }
 
+/// The beginning of every [`idle_key`].
+pub(crate) const IDLE_KEY_PREFIX: &str = "\0script:";
+
 /// An unused key, for a Paxos round that has no other.
 pub(crate) fn idle_key(now: Now) -> Bytes {
-    format!("\0script:{}", now.mono_ns).into()
+    format!("{IDLE_KEY_PREFIX}{}", now.mono_ns).into()
 }
 
 /// Refuses what a Redis Cluster would.

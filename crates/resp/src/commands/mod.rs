@@ -69,7 +69,7 @@ pub(super) use clients::{Which, client_line};
 pub(super) use cluster::host_and_port;
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
-pub(crate) use keyed::{check_one_slot, each_once, idle_key, run_without_keys};
+pub(crate) use keyed::{IDLE_KEY_PREFIX, check_one_slot, each_once, idle_key, run_without_keys};
 pub(crate) use replication::OffsetReply;
 pub(crate) use scripts::plan_question;
 pub(crate) use tracking::{NO_REDIRECT, WantedTracking, read_by_script};
@@ -298,6 +298,7 @@ pub(super) fn replan(call: &mut Call<'_>, action: Action) -> Action {
 /// Looks the command up and plans it.
 fn plan_alone(call: &mut Call<'_>) -> Action {
     call.conn.slots.begun = Begun::default();
+    call.conn.slots.script = None;
     let planned = match find_public(call.arg(0)) {
         // The parser has discarded it.
         _ if call.command.is_empty() => Err(OUT_OF_MEMORY.into()),

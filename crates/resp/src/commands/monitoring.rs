@@ -24,7 +24,7 @@ pub(super) fn note_request(call: &mut Call<'_>, row: &Spec) {
     if call.shared.stats.large_requests.wants(bytes) && call.conn.transaction.deferred.is_none() {
         let (keys, _) = keyed::keys_of(row, &words_of(call));
         let log = &mut call.shared.stats.large_requests;
-        log.add(call.now, bytes, call.conn, row.name, &keys);
+        log.add(call.now, bytes, call.conn, (row.name, None), &keys);
     }
 }
 

@@ -39,6 +39,7 @@ pub(super) fn script_of(
     let needs = call.shared.scripts.needs(&hash);
     let needs = needs.unwrap_or_else(|| script.needs());
     let needs = needs.with_arguments(arguments);
+    call.conn.slots.script = Some(hash.into());
     let is_read = spec.has(Flags::READONLY) || call.conn.client.is_on_replica_port;
     Ok(for_client(call, script, needs, is_read))
 }

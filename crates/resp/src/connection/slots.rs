@@ -26,6 +26,8 @@ pub(crate) enum Replies {
 struct Slot {
     protocol: Protocol,
     begun: Begun,
+    /// See [`Slots::script`].
+    script: Option<Box<str>>,
     /// Its client does not want the reply.
     is_silent: bool,
     answer: Option<Answer>,
@@ -39,6 +41,8 @@ pub(crate) struct Slots {
     pub(super) first: u64,
     /// The current command, as it is counted.
     pub(crate) begun: Begun,
+    /// The SHA-1 of the script, or the name of the function, that the current command runs.
+    pub(crate) script: Option<Box<str>>,
     replies: Replies,
     /// The client does not want the reply to the current command.
     pub(super) is_silent: bool,
@@ -79,6 +83,7 @@ impl Slots {
         self.slots.push_back(Slot {
             protocol,
             begun: self.begun,
+            script: self.script.take(),
             is_silent: self.is_silent,
             answer,
         });
@@ -90,6 +95,7 @@ impl Slots {
         self.slots.push_back(Slot {
             protocol,
             begun: Begun::default(),
+            script: None,
             is_silent: false,
             answer: Some(Answer::Reply(message)),
         });
@@ -104,6 +110,11 @@ impl Slots {
         self.slots
             .get(self.index(slot))
             .map_or(Begun::default(), |slot| slot.begun)
+    }
+
+    /// The script or function that the command in a slot runs.
+    pub(crate) fn script_of(&self, slot: u64) -> Option<&str> {
+        self.slots.get(self.index(slot))?.script.as_deref()
     }
 
     /// Has a slot answered in a protocol that was chosen after its command began.

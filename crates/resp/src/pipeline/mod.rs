@@ -380,7 +380,13 @@ pub(crate) fn answer_now(conn: &mut Conn, shared: &mut Shared, now: Now, answer:
         .note_script_errors(now, conn, conn.slots.begun, &answer);
     let took_us = shared.stats.answered(now, conn.slots.begun, false, &answer);
     let stats = &mut shared.stats;
-    stats.log(now, conn, (conn.slots.begun, &[]), (took_us, &answer));
+    let script = conn.slots.script.as_deref();
+    stats.log(
+        now,
+        conn,
+        (conn.slots.begun, script, &[]),
+        (took_us, &answer),
+    );
     conn.answer_now(answer);
 }
 
@@ -402,7 +408,8 @@ pub(crate) fn answer_later(
         .note_script_errors(now, conn, begun, &answer);
     let stats = &mut shared.stats;
     let took_us = stats.answered(now, begun, waited, &answer);
-    stats.log(now, conn, (begun, keys), (took_us, &answer));
+    let script = conn.slots.script_of(slot);
+    stats.log(now, conn, (begun, script, keys), (took_us, &answer));
     conn.answer(slot, answer);
 }
 

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use mds_node::api::Now;
 
+use crate::commands::IDLE_KEY_PREFIX;
 use crate::connection::Conn;
 
 /// Entries that one log can hold, at most.
@@ -29,18 +30,19 @@ pub(crate) struct Logged {
     pub(crate) database: Option<u8>,
     /// Its name in the command table.
     command: &'static str,
-    /// Values are never logged.
-    keys: Vec<Vec<u8>>,
+    /// The SHA-1 of its script or the name of its function, and then its keys. Values are never
+    /// logged.
+    arguments: Vec<Vec<u8>>,
     pub(crate) client: String,
     pub(crate) name: Bytes,
 }
 
 impl Logged {
-    /// The command's name and its keys.
+    /// The command's name, its script and its keys.
     pub(crate) fn words(&self) -> impl Iterator<Item = Bytes> {
         let names = self.command.split('|').map(str::to_lowercase);
-        let keys = self.keys.iter().cloned().map(Bytes::from);
-        names.map(Bytes::from).chain(keys)
+        let arguments = self.arguments.iter().cloned().map(Bytes::from);
+        names.map(Bytes::from).chain(arguments)
     }
 }
 
@@ -87,18 +89,21 @@ impl CommandLog {
         now: Now,
         amount: u64,
         conn: &Conn,
-        command: &'static str,
+        (command, script): (&'static str, Option<&str>),
         keys: &[Bytes],
     ) {
         let is_full = self.entries.len() >= self.len_max;
         let oldest = is_full.then(|| self.entries.pop_back()).flatten();
         let mut reused = oldest.unwrap_or_default();
         reused.client.clone_from(&conn.peer);
+        let keys = keys.iter().take(SLOW_KEYS_MAX).map(|key| &key[..]);
+        let keys = keys.filter(|key| !key.starts_with(IDLE_KEY_PREFIX.as_bytes()));
+        let arguments = script.map(str::as_bytes).into_iter().chain(keys);
         reused
-            .keys
-            .resize(keys.len().min(SLOW_KEYS_MAX), Vec::new());
-        for (shown, key) in reused.keys.iter_mut().zip(keys) {
-            shorten_into(shown, key);
+            .arguments
+            .resize(arguments.clone().count(), Vec::new());
+        for (shown, argument) in reused.arguments.iter_mut().zip(arguments) {
+            shorten_into(shown, argument);
         }
         self.entries.push_front(Logged {
             id: self.next_id,
@@ -106,7 +111,7 @@ impl CommandLog {
             amount,
             database: conn.space.database(),
             command,
-            keys: reused.keys,
+            arguments: reused.arguments,
             client: reused.client,
             name: conn.client.name.clone(),
         });

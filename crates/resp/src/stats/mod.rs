@@ -253,7 +253,7 @@ impl Statistics {
         &mut self,
         now: Now,
         conn: &Conn,
-        (begun, keys): (Begun, &[Bytes]),
+        (begun, script, keys): (Begun, Option<&str>, &[Bytes]),
         (took_us, answer): (u64, &Answer),
     ) {
         self.spikes.note(now, took_us);
@@ -265,7 +265,9 @@ impl Statistics {
             if log.wants(amount)
                 && let Some(row) = begun.row().filter(|row| !row.has(Flags::NO_AUTH))
             {
-                log.add(now, amount, conn, row.name, keys);
+                // `EXEC` plans the scripts of its transaction, and is named after none of them.
+                let script = script.filter(|_| row.has(Flags::SCRIPT));
+                log.add(now, amount, conn, (row.name, script), keys);
             }
         }
     }

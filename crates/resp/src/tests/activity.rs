@@ -76,6 +76,40 @@ fn a_slow_command_is_reported_with_its_database() {
 }
 
 #[test]
+fn a_slow_script_is_named_by_its_hash_or_its_function() {
+    let mut client = Client::single();
+    let library = "#!lua name=shop\\nredis.register_function('sell', function() return 1 end)";
+    client.text(&format!("FUNCTION LOAD \"{library}\""));
+    client.text("CONFIG SET slowlog-log-slower-than 0");
+    let mut logged = |command: &str| {
+        client.text(command);
+        let activity = client.front.activity(client.now, Topic::Latencies);
+        let Some(Activity::Latencies(report)) = activity else {
+            panic!("no report");
+        };
+        String::from_utf8(report.slow[0].words.join(&b' ')).unwrap()
+    };
+    let hash = mds_exec::sha1_hex(b"return 1");
+    assert_eq!(
+        logged("EVAL \"return 1\" 1 k secret"),
+        format!("eval {hash} k")
+    );
+    assert_eq!(
+        logged(&format!("EVALSHA {hash} 0")),
+        format!("evalsha {hash}")
+    );
+    assert_eq!(logged("FCALL sell 1 k secret"), "fcall sell k");
+    assert_eq!(logged("MULTI\r\nEVAL \"return 1\" 0\r\nEXEC"), "exec");
+    // It is too long to run at once, and gets a key that no client has named.
+    let long = "for i = 1, 3000000 do end";
+    let hash = mds_exec::sha1_hex(long.as_bytes());
+    assert_eq!(
+        logged(&format!("EVAL \"{long}\" 0")),
+        format!("eval {hash}")
+    );
+}
+
+#[test]
 fn an_entry_of_a_full_slow_log_shows_nothing_of_the_one_that_it_replaces() {
     let mut client = Client::single();
     client.text("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 1");
