@@ -161,6 +161,37 @@ fn each_request_asks_all_nodes_again() {
 }
 
 #[test]
+fn a_new_member_is_not_down_before_its_first_connection() {
+    let served = Served::new();
+    let newcomer = NodeId(4);
+    let mut view = three_members();
+    let mut member = view.members[&NodeId(3)].clone();
+    member.stage = mds_cluster::MemberStage::Waiting;
+    view.members.insert(newcomer, member);
+    view.peers.insert(newcomer, view.peers[&NodeId(3)].clone());
+    served.database.set_view(view.clone());
+    let unconnected = [NodeId(3), newcomer].map(|node| (node, Described::Away(None)));
+    served.database.set_said(unconnected.into());
+    let assessed = |node: NodeId| {
+        let health = served.get("/v1/health").json();
+        let mut nodes = health["nodes"].as_array().unwrap().iter();
+        nodes
+            .find(|one| one["id"] == node.to_string())
+            .unwrap()
+            .clone()
+    };
+    let admitted_ms = mds_runtime::now().wall_ms();
+    assert_eq!(assessed(newcomer)["state"], "unknown");
+    assert_eq!(assessed(NodeId(3))["state"], "down");
+
+    view.peers.remove(&newcomer);
+    served.database.set_view(view);
+    let lost = assessed(newcomer);
+    assert_eq!(lost["state"], "down");
+    assert!(lost["down_since_ms"].as_u64() >= Some(admitted_ms));
+}
+
+#[test]
 fn a_node_that_cannot_ask_does_not_say_that_all_is_well() {
     let served = cluster(&older_portrait());
     served.database.fail_next(RequestError::Overloaded("busy"));

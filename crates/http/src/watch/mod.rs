@@ -25,7 +25,7 @@ mod survey;
 mod tests;
 mod times;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -82,6 +82,8 @@ pub(super) struct Watch {
     is_looking: Mutex<bool>,
     times: Mutex<Times>,
     layout: Mutex<Option<Arc<Layout>>>,
+    /// When a survey first found each new member unconnected, milliseconds since 1970.
+    newcomers_noticed_ms: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// One look at the cluster, and what is new in it.
@@ -100,6 +102,7 @@ impl Watch {
             is_looking: Mutex::new(false),
             times: Mutex::default(),
             layout: Mutex::default(),
+            newcomers_noticed_ms: Mutex::default(),
         }
     }
 

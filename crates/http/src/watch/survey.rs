@@ -16,6 +16,10 @@ use crate::App;
 /// Moments that are no further apart are one, milliseconds.
 const SAME_MOMENT_MS: u64 = 500;
 
+/// How long a new member may be without its first connection before it counts as down,
+/// milliseconds.
+const FIRST_CONNECTION_MS_MAX: u64 = 5_000;
+
 /// What one node has said of itself.
 #[derive(Clone)]
 pub(super) struct Said {
@@ -95,6 +99,9 @@ impl Surveyor {
                 (Described::AsKnown | Described::Silent, _) => {
                     ("it did not answer in time", Answer::Down { since_ms: None })
                 }
+                (Described::Away(None), _) if view.topology.member(node).is_none() => {
+                    unconnected_newcomer(app, &view, node, at_ms)
+                }
                 (Described::Away(since_ms), _) => {
                     let since_ms = Some(self.first_told(node, since_ms.unwrap_or(app.started_ms)));
                     ("it cannot be reached", Answer::Down { since_ms })
@@ -129,6 +136,25 @@ impl Surveyor {
         }
         *known
     }
+}
+
+/// Judges a member outside the ring to which this node has never been connected. It may be younger
+/// than this node, so its absence counts from when it was first noticed.
+fn unconnected_newcomer(
+    app: &App,
+    view: &ClusterView,
+    node: NodeId,
+    now_ms: u64,
+) -> (&'static str, Answer) {
+    let noticed = app.watch.newcomers_noticed_ms.lock();
+    let mut noticed = noticed.unwrap_or_else(PoisonError::into_inner);
+    noticed.retain(|member, _| view.members.contains_key(member));
+    let since_ms = *noticed.entry(node).or_insert(now_ms);
+    if view.is_alive(node) && now_ms.abs_diff(since_ms) < FIRST_CONNECTION_MS_MAX {
+        return ("it is new, and not connected yet", Answer::Unknown);
+    }
+    let since_ms = Some(since_ms);
+    ("it cannot be reached", Answer::Down { since_ms })
 }
 
 /// The layout of the view's rings, computed once per placement.
