@@ -481,6 +481,18 @@ test('a TTL that ends beyond all dates is shown without one', async () => {
   await close()
 })
 
+test('a write time that is only a lower bound is shown as one', async () => {
+  await redis([['INCR', 'counted']], 'cluster')
+  const { page, says, quiet, close } = await screen('db/cluster/key/counted')
+  await says('.replicas li', 'written')
+  assert.equal(await page.getByText('or later').count(), 0)
+  // These take the fast path, whose versions keep the time of the first write.
+  for (let i = 0; i < 5; i++) await redis([['INCR', 'counted']], 'cluster')
+  await says('.replicas li', /written .* or later/)
+  quiet()
+  await close()
+})
+
 test('the console keeps the database and a transaction from line to line', async () => {
   const { page, says, quiet, close } = await screen('console/0')
   const enter = async (/** @type {string} */ line, /** @type {string | RegExp} */ reply) => {
@@ -635,10 +647,11 @@ for (const [width, colorScheme] of /** @type {const} */ ([
     await close()
   })
 
-test('a user who may not watch the cluster starts at the keys, and sees a key change', async () => {
+test('a user who may not watch the cluster starts at the keys, is offered no changes, and sees those of others', async () => {
   await redis([
     ['ACL', 'SETUSER', 'reader', 'on', '>reader', '%R~app:*', '+@read'],
     ['SET', 'app:1', 'first'],
+    ['HSET', 'app:2', 'field', 'fixed'],
   ])
   const { page, says, quiet, close } = await screen('')
   // The default user may do everything, so the page offers no login.
@@ -647,8 +660,14 @@ test('a user who may not watch the cluster starts at the keys, and sees a key ch
     sessionStorage.setItem('login', JSON.stringify(login))
   })
   await page.reload()
-  await page.getByRole('link', { name: 'app:1' }).click()
+  await says('tbody th', 'app:')
+  assert.equal(await page.getByRole('button', { name: 'New key' }).count(), 0)
+  await page.goto(`${lab.url(1)}#/db/0/key/app:2`)
+  await says('td', 'fixed')
+  assert.equal(await page.getByRole('button', { name: /^(Edit|Delete|Add)/, disabled: false }).count(), 0)
+  await page.goto(`${lab.url(1)}#/db/0/key/app:1`)
   await says('pre', 'first')
+  await says('.editor', 'You have read-only access to this key.')
   await one('SET', 'app:1', 'second')
   await says('pre', 'second')
   await page.getByRole('link', { name: 'Overview' }).click()

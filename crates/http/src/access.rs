@@ -33,9 +33,18 @@ use super::middleware::Next;
 use super::query::Query;
 use super::reply::{Handled, Refusal};
 use super::server::Peer;
-use super::{App, commands, followers, key};
+use super::{App, commands, followers, key, replicas};
 
 const REVOKED: &str = "nothing was done: the permission was revoked while the body was sent";
+
+/// A listing of keys, or of the replicas of one, has this header if its user may change none of
+/// them. The web UI then offers no changes.
+const READ_ONLY_HEADER: &str = "x-mds-read-only";
+
+/// The commands that delete a key, or write a value of each type.
+const WRITES: [&str; 8] = [
+    "SET", "DEL", "HSET", "RPUSH", "SADD", "ZADD", "XADD", "JSON.SET",
+];
 
 /// Whose request it is that was let in.
 #[derive(Clone, Debug)]
@@ -97,10 +106,29 @@ pub(super) async fn guard(app: &Arc<App>, mut request: Request, next: impl Next)
         tracing::info!(target: "mds_audit", user = user.name, from, %method, path,
             "administration by HTTP");
     }
+    let shows_keys = matches!(path, "/v1/list" | "/v1/tree") || path.starts_with(replicas::PATH);
+    let is_read_only = shows_keys && !may_write(&user, key_of(request.uri()).as_ref());
     let from = peer.map(|peer| peer.addr.ip());
     let asker = Asker { user, from };
     request.extensions_mut().insert(asker.clone());
-    run_while_allowed(app, asker, asked, request, next).await
+    let mut response = run_while_allowed(app, asker, asked, request, next).await?;
+    if is_read_only {
+        let headers = response.headers_mut();
+        headers.insert(READ_ONLY_HEADER, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+/// Whether a user may run one of [`WRITES`] on a stored key. `None` ignores its key rules.
+pub(super) fn may_write(user: &User, key: Option<&Bytes>) -> bool {
+    let mut commands = WRITES.into_iter().filter_map(CommandId::named);
+    commands.any(|command| {
+        let asked = match key {
+            Some(key) => Asked::on_key(command, key.clone()),
+            None => Asked::bare(command),
+        };
+        user.check(&asked).is_ok()
+    })
 }
 
 /// Runs a request that was allowed when its head arrived. The client decides how long the body

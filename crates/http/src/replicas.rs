@@ -13,7 +13,7 @@ use mds_cluster::ClusterView;
 use mds_commands::{bytes_in_pages, type_name};
 use mds_node::api::{Described, Holding, Op, Outcome, StatusPoll};
 use mds_types::slot::partition_of;
-use mds_types::{Collection, NodeId, Record};
+use mds_types::{Collection, Hlc, NodeId, Record, StampKind};
 use serde::Deserialize;
 
 use super::bodies::{HintsBody, ReplicaBody, ReplicasBody};
@@ -94,6 +94,7 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
     let beginning = beginning.map(|value| &value[..value.len().min(VALUE_BYTES_MAX)]);
     let body = ReplicaBody {
         version: Some(record.version.to_string()),
+        may_be_written_later: continues_earlier_stamp(record.version.hlc),
         stamped_by: Some(name(view, record.version.node)),
         epoch: Some(record.epoch.0),
         expires_at_ms: record.expires_at_ms,
@@ -117,6 +118,11 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
         },
         _ => body,
     }
+}
+
+/// Whether a stamp is a [successor](Hlc::successor), as those of the Paxos fast path are.
+fn continues_earlier_stamp(stamp: Hlc) -> bool {
+    (1..StampKind::AdjacentBallot as u16).contains(&stamp.counter())
 }
 
 /// Of what a node says of itself, the part that is asked for here.

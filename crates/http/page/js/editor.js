@@ -158,10 +158,10 @@ export function editor(key, context, collections) {
       seen = next
       if (hasOtherButtons && !body.querySelector('form')) rest()
     },
-    /** @param {{write: boolean}} may */
-    allow(may) {
-      if (may.write === allowed) return
-      allowed = may.write
+    /** @param {boolean} mayWrite */
+    allow(mayWrite) {
+      if (mayWrite === allowed) return
+      allowed = mayWrite
       if (!body.querySelector('form')) rest()
     },
   }

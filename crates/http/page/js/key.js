@@ -10,7 +10,7 @@ import { bytes, clock, h, moment, part, plural, span } from './dom.js'
 import { editor } from './editor.js'
 import { signs } from './marks.js'
 import { judge } from './replicas.js'
-import { session } from './session.js'
+import { isReadOnly, session } from './session.js'
 import { decode, fitsInPath, JSON_TYPE, keyText, kindOf, pathOf, writtenAt } from './value.js'
 
 const AGAIN_MS = 3000
@@ -44,6 +44,7 @@ const card = (replica, kind) =>
           null,
           replica.state === 'tombstone' ? 'deleted ' : 'written ',
           moment(writtenAt(replica.version), true),
+          replica.may_be_written_later && ' or later',
           h(
             'span',
             { class: 'dim' },
@@ -195,10 +196,12 @@ export function keyScreen(db, address) {
   async function look() {
     const mine = (asked = performance.now())
     try {
-      const found = await (
-        await session.ask(`/v1/replicas/${key}?db=${db}`, { signal: leaving.signal })
-      ).json()
-      if (mine === asked) show(found)
+      const answer = await session.ask(`/v1/replicas/${key}?db=${db}`, { signal: leaving.signal })
+      const found = await answer.json()
+      if (mine !== asked) return
+      root.classList.toggle('read-only', isReadOnly(answer))
+      change.allow(!isReadOnly(answer))
+      show(found)
     } catch (error) {
       if (leaving.signal.aborted) return
       summary.root.before(head.root)
@@ -243,16 +246,16 @@ export function keyScreen(db, address) {
   }
 
   const copies = h('section', { class: 'copies', hidden: true }, partition.root, cards.root)
+  const root = h('div', { class: 'onekey' }, title, summary.root, change.root, now.root, copies)
   look()
   // It has a timer of its own, because not every user may watch the cluster.
   const timer = setInterval(() => {
     if (!isNodeGone && !document.hidden && performance.now() - asked > AGAIN_MS) look()
   }, AGAIN_MS / 3)
   return {
-    root: h('div', { class: 'onekey' }, title, summary.root, change.root, now.root, copies),
+    root,
     /** @param {import('./model.js').Model} model */
     update(model) {
-      change.allow(model.may)
       isNodeGone = Boolean(model.stale)
     },
     close() {

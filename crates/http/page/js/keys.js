@@ -133,6 +133,7 @@ export function keysScreen(db, address) {
   /** @param {string | null} [focused] the button or link that keeps the focus */
   function draw(focused = table.querySelector(':focus')?.getAttribute('name')) {
     const top = levelOf('')
+    root.classList.toggle('read-only', top.isReadOnly)
     said.textContent = summary(top)
     more.textContent = resumption(top)
     more.hidden = !more.textContent
@@ -249,41 +250,42 @@ export function keysScreen(db, address) {
     form(naming, { fields: [keyName('Name of the new key')], action: 'Continue', submit: open, close })
   }
 
+  const root = h(
+    'div',
+    { class: 'keys' },
+    h('h1', null, 'Keys'),
+    h(
+      'form',
+      {
+        class: 'toolbar',
+        onsubmit: (/** @type {Event} */ event) => {
+          event.preventDefault()
+          go(db)
+        },
+      },
+      chooser(db, go).root,
+      h('label', { class: 'grows' }, 'Key, prefix or pattern', field),
+      h('button', { class: 'main' }, 'Find'),
+      h('label', null, 'Type', type),
+      h('label', null, 'View', view),
+      h('button', { type: 'button', class: 'writes', onclick: name }, 'New key'),
+    ),
+    naming,
+    indexList.root,
+    search &&
+      !text.includes('*') &&
+      h(
+        'p',
+        null,
+        'Open the exact key: ',
+        h('a', { href: linkTo(db, search) }, h('code', null, keyText(search))),
+      ),
+    h('div', { class: 'controls' }, said, more, remove, result),
+    table,
+  )
   draw()
   return {
-    root: h(
-      'div',
-      { class: 'keys' },
-      h('h1', null, 'Keys'),
-      h(
-        'form',
-        {
-          class: 'toolbar',
-          onsubmit: (/** @type {Event} */ event) => {
-            event.preventDefault()
-            go(db)
-          },
-        },
-        chooser(db, go).root,
-        h('label', { class: 'grows' }, 'Key, prefix or pattern', field),
-        h('button', { class: 'main' }, 'Find'),
-        h('label', null, 'Type', type),
-        h('label', null, 'View', view),
-        h('button', { type: 'button', class: 'writes', onclick: name }, 'New key'),
-      ),
-      naming,
-      indexList.root,
-      search &&
-        !text.includes('*') &&
-        h(
-          'p',
-          null,
-          'Open the exact key: ',
-          h('a', { href: linkTo(db, search) }, h('code', null, keyText(search))),
-        ),
-      h('div', { class: 'controls' }, said, more, remove, result),
-      table,
-    ),
+    root,
     close() {
       loading.abort()
       indexList.close()

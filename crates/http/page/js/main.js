@@ -108,7 +108,6 @@ function mark(route) {
 function tell() {
   who(element('via'), watch)
   notice(element('notice'), watch)
-  main.classList.toggle('read-only', watch.model?.may.write === false)
   if (!session.refused) fill()
 }
 

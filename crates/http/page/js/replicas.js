@@ -3,7 +3,7 @@
 import { list } from './dom.js'
 import { whichReplicas } from './regions.js'
 
-/** @typedef {{id: string, name: string, state: 'value' | 'tombstone' | 'absent' | 'away', version?: string, stamped_by?: string, epoch?: number, value_bytes?: number, page_bytes?: number, value?: string, type?: string, length?: number, expires_at_ms?: number}} Replica */
+/** @typedef {{id: string, name: string, state: 'value' | 'tombstone' | 'absent' | 'away', version?: string, may_be_written_later?: boolean, stamped_by?: string, epoch?: number, value_bytes?: number, page_bytes?: number, value?: string, type?: string, length?: number, expires_at_ms?: number}} Replica */
 /** @typedef {{partition: number, n: number, r: number, plain_r?: string, epoch: number, hints: {on: string, for: string}[], replicas: Replica[]}} Replicas */
 
 /** The newest version that any replica has. @param {Replica[]} replicas */

@@ -117,6 +117,9 @@ class Session extends EventTarget {
 
 export const session = new Session()
 
+/** Whether the user may change none of the keys that an answer shows. @param {Response} answer @returns {boolean} */
+export const isReadOnly = (answer) => answer.headers.has('x-mds-read-only')
+
 /** A command for a terminal, so that it asks this node, also where `mydatastore` would ask another. @param {string} command */
 export const forHere = (command) =>
   /^(localhost|127\.0\.0\.1):8101$/.test(location.host) ? command : `${command} --node ${location.host}`

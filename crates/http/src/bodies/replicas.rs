@@ -34,6 +34,10 @@ pub struct ReplicaBody {
     /// The version of what it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The version continues an earlier one without a look at the clock. So its time is only the
+    /// earliest at which the record can have been written.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_written_later: bool,
     /// The node that gave the version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamped_by: Option<String>,

@@ -80,6 +80,26 @@ fn listings_filter_by_keyspace_prefix_pattern_and_type() {
 }
 
 #[test]
+fn a_user_is_told_which_keys_it_can_only_read() {
+    let served = filled();
+    let is_read_only = |path| {
+        let answer = served.call("GET", path, &[ALICE], b"");
+        assert_eq!(answer.status, 200, "{path}");
+        answer.headers.contains_key("x-mds-read-only")
+    };
+    let paths = [
+        "/v1/list?db=0",
+        "/v1/tree?db=0",
+        "/v1/replicas/a:1?db=0",
+        "/v1/replicas/b:3?db=0",
+    ];
+    served.put("/v1/users/alice", br#"["on", "%R~a:*", "~b:*", "+@read"]"#);
+    assert_eq!(paths.map(is_read_only), [true; 4]);
+    served.put("/v1/users/alice", br#"["+hset"]"#);
+    assert_eq!(paths.map(is_read_only), [false, false, true, false]);
+}
+
+#[test]
 fn a_user_reads_and_lists_only_its_keys_in_the_databases_that_it_may_select() {
     let served = filled();
     served.put("/v1/users/alice", br#"["on", "~b:*", "+@read"]"#);

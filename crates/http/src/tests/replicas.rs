@@ -2,7 +2,7 @@
 
 use mds_node::api::{Described, Holding};
 use mds_types::slot::partition_of;
-use mds_types::{Body, Record};
+use mds_types::{Body, Record, StampKind};
 
 use super::*;
 
@@ -53,6 +53,25 @@ fn each_replica_is_shown_by_itself_and_who_keeps_hints_for_it() {
         ],
     });
     assert_eq!(answer.json(), expected);
+}
+
+#[test]
+fn a_version_of_the_fast_path_does_not_tell_when_it_was_written() {
+    let served = Served::new();
+    let of_clock = token().hlc;
+    for (hlc, expected) in [
+        (of_clock, json!(null)),
+        (of_clock.with_kind(StampKind::PlainWrite), json!(null)),
+        (of_clock.successor().unwrap(), json!(true)),
+    ] {
+        let mut holding = record(Body::Tombstone);
+        if let Holding::Record(record) = &mut holding {
+            record.version.hlc = hlc;
+        }
+        served.database.set_holdings(vec![(NodeId(1), holding)]);
+        let shown = served.get("/v1/replicas/a").json();
+        assert_eq!(shown["replicas"][0]["may_be_written_later"], expected);
+    }
 }
 
 #[test]

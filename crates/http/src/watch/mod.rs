@@ -53,7 +53,7 @@ use self::cluster::Seen;
 use self::document::Document;
 use self::survey::Surveyor;
 use self::times::Times;
-use super::access::Asker;
+use super::access::{Asker, may_write};
 use super::reply::{Handled, Refusal};
 use super::server::Stopping;
 use super::{App, Shared, diagnostics, limits, reply};
@@ -326,6 +326,6 @@ fn may(user: &User) -> Value {
         "user": user.name,
         "administer": may_do(user, "MDS.CHANGE"),
         "read": may_do(user, "GET"),
-        "write": may_do(user, "SET"),
+        "write": may_write(user, None),
     })
 }

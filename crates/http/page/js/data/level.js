@@ -1,21 +1,24 @@
 // Loads the keys below one prefix. A first pass skips through large folders, so that all folders appear at once. If it
 // has skipped keys, a second pass counts them.
 
-import { session } from '../session.js'
+import { isReadOnly, session } from '../session.js'
 import { Tally } from './tree.js'
 
 /** What one click loads at most. A request keeps the node busy for about a second. */
 const REQUESTS_MAX = 30
 const ROWS_MAX = 5000
 
-/** @param {string} path with a query @param {string | null} cursor @param {AbortSignal} signal @returns {Promise<import('./tree.js').Batch>} */
-export const batch = async (path, cursor, signal) =>
-  (await session.ask(cursor ? `${path}&cursor=${encodeURIComponent(cursor)}` : path, { signal })).json()
+/** @param {string} path with a query @param {string | null} cursor @param {AbortSignal} signal @returns {Promise<import('./tree.js').Batch & {isReadOnly: boolean}>} */
+export async function batch(path, cursor, signal) {
+  const answer = await session.ask(cursor ? `${path}&cursor=${encodeURIComponent(cursor)}` : path, { signal })
+  return { ...(await answer.json()), isReadOnly: isReadOnly(answer) }
+}
 
 export class Level {
   shown = new Tally()
   counting = this.shown
   isLoading = false
+  isReadOnly = false
   error = ''
 
   /** @param {boolean} isTree @param {string} query @param {AbortSignal} signal @param {() => void} changed */
@@ -34,7 +37,9 @@ export class Level {
     this.error = ''
     for (let asked = 1; this.isLoading; asked++) {
       try {
-        this.counting.take(await batch(this.path(), this.counting.cursor, this.signal))
+        const next = await batch(this.path(), this.counting.cursor, this.signal)
+        this.counting.take(next)
+        this.isReadOnly = next.isReadOnly
       } catch (error) {
         if (this.signal.aborted) return
         this.error = /** @type {Error} */ (error).message
