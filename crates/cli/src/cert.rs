@@ -15,6 +15,7 @@ use mds_runtime::random_bytes;
 use mds_tls::authority::{Authority, Signed, SigningError, Term};
 use mds_tls::seal;
 
+use crate::client::read_text;
 use crate::output::{self, Failure};
 
 const AUTHORITY_FILE: &str = "ca.crt";
@@ -137,14 +138,18 @@ fn sign(
 fn authority_in(dir: &Path) -> Result<Authority, Failure> {
     let read = |name: &str| {
         let path = dir.join(name);
-        std::fs::read_to_string(&path).map_err(|error| {
+        std::fs::metadata(&path).map_err(|error| {
             Failure::usage(format!(
                 "{}: {error}. Run `mydatastore cert authority` once per cluster to create the CA",
                 path.display()
             ))
-        })
+        })?;
+        read_text(&path)
     };
-    let opened = Authority::open(&read(AUTHORITY_FILE)?, &read(AUTHORITY_KEY_FILE)?);
+    let certificates = read(AUTHORITY_FILE)?;
+    // It names the line of any damage, where `open` would call the CA foreign.
+    mds_tls::certificates_in(&dir.join(AUTHORITY_FILE)).map_err(Failure::usage)?;
+    let opened = Authority::open(&certificates, &read(AUTHORITY_KEY_FILE)?);
     opened.map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))
 }
 

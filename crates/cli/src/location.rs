@@ -46,6 +46,6 @@ fn read_key(path: &Path) -> Result<SecretKey, Failure> {
 fn authorities() -> Result<Option<TlsConfig>> {
     let named = environment("AWS_CA_BUNDLE").or(environment("SSL_CERT_FILE"));
     let file = named.or_else(|| system_authorities().map(str::to_owned));
-    let tls = file.map(|file| tls_trusting(&file.into())).transpose();
+    let tls = file.map(|file| tls_trusting(Path::new(&file))).transpose();
     tls.map_err(|failure| Error::Refused(failure.to_string()))
 }

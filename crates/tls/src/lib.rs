@@ -2,6 +2,7 @@
 //!
 //! - [`keyring`]: a node's certificate, its key and the authority, read again when they change;
 //! - `pem`: their files; `advice`: what to do about a certificate that is rejected;
+//! - `text`: the lines of the files of tokens, keys and certificates;
 //! - [`client`]: how programs speak TLS that are no node;
 //! - [`authority`]: signs certificates, for those who have no tool for it;
 //! - [`mode`]: how a node speaks, and what it understands;
@@ -31,6 +32,7 @@ pub mod seal;
 pub mod session;
 pub mod stream;
 pub mod subject;
+mod text;
 pub mod token;
 
 pub use advice::{explained, is_untrusted};
@@ -38,6 +40,7 @@ pub use client::client_config;
 pub use keyring::{AmongNodes, Files, Keyring, NODE_NAME, TlsError, provider};
 pub use mode::{Mode, Tls};
 pub use pacing::handshake_turn;
+pub use pem::certificates_in;
 pub use seal::{Seal, SealError};
 pub use session::Session;
 pub use stream::{Stream, accept, connect};

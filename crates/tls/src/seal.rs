@@ -187,10 +187,8 @@ fn read(path: &PathBuf) -> Result<Vec<[u8; KEY_BYTES]>, SealError> {
 /// What is wrong with it.
 pub fn keys_in(text: &[u8]) -> Result<Vec<[u8; KEY_BYTES]>, KeysError> {
     let text = UTF_8.decode(text).0;
-    let lines = text.lines().enumerate();
-    let lines = lines.map(|(place, line)| (place + 1, line.trim()));
-    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let keys = lines.map(|(line, digits)| key_of(digits).ok_or(KeysError::Line { line }));
+    let lines = crate::text::lines(&text);
+    let keys = lines.map(|(line, digits)| key_of(digits.trim()).ok_or(KeysError::Line { line }));
     let keys = keys.collect::<Result<Vec<_>, _>>()?;
     match keys.len() {
         1..=KEYS_MAX => Ok(keys),

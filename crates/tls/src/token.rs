@@ -53,9 +53,20 @@ pub enum TokenError {
     /// It has another prefix.
     #[error("it is not a join token, which starts with `{PREFIX}`")]
     Foreign,
+    /// A token has other text before or after it.
+    #[error("the join token must stand alone: remove the quotes or other text around it")]
+    Surrounded,
     /// Its length, digits or checksum are wrong.
     #[error("the join token is incomplete or mistyped: copy it again")]
     Mistyped,
+    /// A line of a file is no token.
+    #[error("line {line}: {cause}")]
+    Line {
+        /// Its number, from 1.
+        line: usize,
+        /// What is wrong with it.
+        cause: Box<TokenError>,
+    },
     /// A file has none, or too many.
     #[error("the file must contain 1 to {TOKENS_MAX} join tokens, one per line")]
     Count,
@@ -79,7 +90,7 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> Result<Token, TokenError> {
         let text = text.trim().to_ascii_lowercase();
-        let digits = text.strip_prefix(PREFIX).ok_or(TokenError::Foreign)?;
+        let (_, digits) = text.split_once(PREFIX).ok_or(TokenError::Foreign)?;
         let mut secret = [0; SECRET_BYTES];
         for (index, byte) in secret.iter_mut().enumerate() {
             let pair = digits.get(2 * index..2 * index + 2);
@@ -87,9 +98,11 @@ impl FromStr for Token {
             *byte = value.ok_or(TokenError::Mistyped)?;
         }
         let token = Token(secret);
-        (token.reveal() == text)
-            .then_some(token)
-            .ok_or(TokenError::Mistyped)
+        match token.reveal() {
+            whole if whole == text => Ok(token),
+            whole if text.contains(&whole) => Err(TokenError::Surrounded),
+            _ => Err(TokenError::Mistyped),
+        }
     }
 }
 
@@ -105,9 +118,14 @@ impl Token {
     /// If a line is not a token, or there is none.
     pub fn all_in(file: &[u8]) -> Result<Vec<Token>, TokenError> {
         let text = encoding_rs::UTF_8.decode(file).0;
-        let lines = text.lines().map(str::trim);
-        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let tokens = lines.map(str::parse).collect::<Result<Vec<_>, _>>()?;
+        let token = |(line, text): (usize, &str)| {
+            text.parse().map_err(|cause| TokenError::Line {
+                line,
+                cause: Box::new(cause),
+            })
+        };
+        let tokens = crate::text::lines(&text).map(token);
+        let tokens = tokens.collect::<Result<Vec<_>, _>>()?;
         match tokens.len() {
             1..=TOKENS_MAX => Ok(tokens),
             _ => Err(TokenError::Count),
@@ -195,6 +213,30 @@ mod tests {
         assert_eq!("secret".parse::<Token>(), Err(TokenError::Foreign));
         assert_eq!(Token::all_in(b"\n"), Err(TokenError::Count));
         assert_eq!(format!("{token:?}"), "Token(..)");
+    }
+
+    #[test]
+    fn a_file_has_any_line_ends_and_an_error_names_its_line() {
+        let [first, second] = [1, 2].map(|seed| Token([seed; 32]).reveal());
+        for between in ["\r", "\r\n", "\r\r\n", "\n\u{feff}", "\r  # the old one\r"] {
+            let file = format!("{first}{between}{second}");
+            assert_eq!(Token::all_in(file.as_bytes()), Ok(tokens(&[1, 2])));
+        }
+        for (line, cause) in [
+            (format!("\"{second}\""), "stand alone"),
+            (format!("MYDATASTORE_TOKEN={second}"), "stand alone"),
+            (format!("{second} # the old one"), "stand alone"),
+            (second[..40].to_owned(), "incomplete"),
+            ("```".to_owned(), "not a join token"),
+        ] {
+            let file = format!("{first}\r\n\r\n{line}\r\n");
+            let said = Token::all_in(file.as_bytes()).unwrap_err().to_string();
+            assert!(
+                said.starts_with("line 3: ") && said.contains(cause),
+                "{said}"
+            );
+            assert!(!said.contains(&second[PREFIX.len()..][..8]), "{said}");
+        }
     }
 
     /// Nodes of all versions have to derive the same keys. The value is from Python's `hmac`.

@@ -3,7 +3,7 @@
 //! It is chosen once, by the command line, and holds for every client that is made afterwards.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use base64::Engine as _;
@@ -173,7 +173,7 @@ impl Login {
 }
 
 /// TLS that trusts the authorities in a file, and shows no certificate.
-pub(crate) fn tls_trusting(authorities: &PathBuf) -> Result<TlsConfig, Failure> {
+pub(crate) fn tls_trusting(authorities: &Path) -> Result<TlsConfig, Failure> {
     LoginArgs::default().tls(authorities)
 }
 
@@ -284,7 +284,7 @@ impl LoginArgs {
         })
     }
 
-    fn tls(&self, authority: &PathBuf) -> Result<TlsConfig, Failure> {
+    fn tls(&self, authority: &Path) -> Result<TlsConfig, Failure> {
         let roots = RootCerts::new_with_certs(&certificates(authority)?);
         let mut config = builder().root_certs(roots);
         if let (Some(cert), Some(key)) = (&self.cert, &self.cert_key) {
@@ -299,21 +299,12 @@ impl LoginArgs {
     }
 }
 
-fn certificates(path: &PathBuf) -> Result<Vec<Certificate<'static>>, Failure> {
-    let pem = read(path)?;
-    let items = ureq::tls::parse_pem(pem.as_bytes());
-    let found = items.filter_map(|item| match item {
-        Ok(ureq::tls::PemItem::Certificate(certificate)) => Some(certificate),
-        _ => None,
-    });
-    let found: Vec<_> = found.collect();
-    match found.is_empty() {
-        true => Err(Failure::usage(format!(
-            "{}: the file contains no PEM certificate",
-            path.display()
-        ))),
-        false => Ok(found),
-    }
+fn certificates(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
+    let found = mds_tls::certificates_in(path).map_err(Failure::usage)?;
+    let owned = found
+        .iter()
+        .map(|der| Certificate::from_der(der).to_owned());
+    Ok(owned.collect())
 }
 
 /// A text in whatever encoding its byte-order mark says; without one in UTF-8.

@@ -48,6 +48,7 @@ use mds_cli::output::Failure;
 use mds_cluster::membership::{Founding, Introduction, Probation, Wanted};
 use mds_runtime::random_bytes;
 use mds_tls::Token;
+use mds_tls::token::TokenError;
 use mds_types::ClusterConfig;
 
 pub(crate) use self::args::{
@@ -342,8 +343,12 @@ fn given(value: &Option<String>) -> Option<&str> {
 
 fn request(args: &StartArgs, config: &NodeConfig) -> Result<Request, Failure> {
     let tokens = match (given(&args.token), config.token_file.as_str()) {
-        (Some(text), _) => Token::all_in(text.replace(',', "\n").as_bytes())
-            .map_err(|error| Failure::usage(format!("--token: {error}")))?,
+        (Some(text), _) => Token::all_in(text.replace(',', "\n").as_bytes()).map_err(|error| {
+            Failure::usage(match error {
+                TokenError::Line { cause, .. } => format!("--token: {cause}"),
+                error => format!("--token: {error}"),
+            })
+        })?,
         (None, "") => Vec::new(),
         (None, path) => serve::read_tokens(path).map_err(Failure::usage)?,
     };
