@@ -28,7 +28,7 @@ use crate::user::{Commands, KeyPattern, Permission, User};
 /// A word that is not understood, or means nothing at its place. It may be a mistyped password, so
 /// only [`RuleError::for_sender`] quotes it.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[error("ACL rule {position}: {why}")]
+#[error("ACL rule {position}: {why}{}", self.hint())]
 pub struct RuleError {
     /// Its place among the words, from 1. For a selector, that of its first word.
     pub position: usize,
@@ -49,6 +49,23 @@ impl RuleError {
             position: index + 1,
             why,
             word,
+        }
+    }
+
+    /// The likely cause, where Redis' wording names none. It quotes nothing.
+    fn hint(&self) -> &'static str {
+        match self.word.chars().next() {
+            Some('#') if self.word.len() < 32 => ". A comment needs a line of its own",
+            _ if self.why != SYNTAX => "",
+            Some('"' | '\'' | '“' | '”' | '„' | '‘') => {
+                ". The rule begins with a quotation mark"
+            }
+            Some('–' | '—' | '−') => ". The rule begins with a dash, and not with `-`",
+            Some(first) if first.is_alphanumeric() || !first.is_ascii() => {
+                ". It is no keyword such as `on` or `nopass`. A password needs `>` before it, a \
+                 key pattern `~`, and a command `+` or `-`, and a space ends each of them"
+            }
+            _ => "",
         }
     }
 
@@ -448,6 +465,21 @@ mod tests {
             line("(+set ~x:* %R~y)"),
             "off resetchannels -@all (~x:* %R~y resetchannels -@all +set)"
         );
+    }
+
+    #[test]
+    fn a_log_gets_the_likely_cause_without_the_word() {
+        for (word, cause) in [
+            ("secret", "A password needs `>`"),
+            ("\">secret\"", "quotation mark"),
+            ("–secret", "a dash"),
+            ("#secret", "A comment needs a line of its own"),
+        ] {
+            let error = User::new("alice").apply(&["on", word], &hash).unwrap_err();
+            let said = error.to_string();
+            assert!(said.starts_with("ACL rule 2: "), "{said}");
+            assert!(said.contains(cause) && !said.contains("secret"), "{said}");
+        }
     }
 
     #[test]

@@ -228,6 +228,9 @@ fn lines<'a>(text: &'a str, file: &'a str) -> impl Iterator<Item = (String, &'a 
 /// The users in the text of an ACL file. Quotes and backslashes are ordinary characters there.
 fn parse_acl(text: &str, file: &str) -> Result<Vec<Directive>, String> {
     let user = |(place, line): (String, &str)| {
+        if let Some(fault) = line.chars().find_map(fault_of_invisible) {
+            return Err(format!("{place}: the line has {fault}"));
+        }
         let mut words = line
             .split(' ')
             .filter(|word| !word.is_empty())
@@ -241,6 +244,19 @@ fn parse_acl(text: &str, file: &str) -> Result<Vec<Directive>, String> {
         })
     };
     lines(text, file).map(user).collect()
+}
+
+/// What is wrong with a character that an editor does not show. In an ACL file it would become part
+/// of a name, a password or a pattern, together with the rule after it.
+fn fault_of_invisible(letter: char) -> Option<&'static str> {
+    match letter {
+        '\t' => Some("a tab: separate the rules with spaces"),
+        '\u{a0}' | '\u{202f}' => Some("a no-break space: replace it with an ordinary one"),
+        '\r' => Some("a carriage return within it: end each line with a line feed"),
+        '\u{1b}' => Some("a terminal's colour code: remove it"),
+        '\0' => Some("a NUL character: remove it, and save the file as UTF-8"),
+        _ => None,
+    }
 }
 
 /// The directives in the text of a file.
@@ -385,6 +401,23 @@ mod tests {
             ("requirepass=secret", "--config"),
         ] {
             let said = parse(&format!("port 1\r\n{line}"), "f").err().unwrap();
+            assert!(said.starts_with("f, line 2: "), "{said}");
+            assert!(said.contains(cause) && !said.contains("secret"), "{said}");
+        }
+    }
+
+    #[test]
+    fn an_invisible_character_in_an_acl_file_is_named() {
+        for (line, cause) in [
+            ("user\u{a0}ann on >secret", "no-break space"),
+            ("user ann on >secret\u{a0}~*", "no-break space"),
+            ("user ann on >secret\t~*", "tab"),
+            ("user ann on >secret\ruser bob", "carriage return"),
+            ("\u{1b}[32muser ann on >secret", "colour code"),
+            ("user ann on >secret +get\0", "NUL"),
+        ] {
+            let text = format!("\tuser eve on >pä\t\r\n{line}");
+            let said = parse_acl(&text, "f").err().unwrap();
             assert!(said.starts_with("f, line 2: "), "{said}");
             assert!(said.contains(cause) && !said.contains("secret"), "{said}");
         }
