@@ -15,6 +15,7 @@
 //! with a reason.
 
 mod access;
+mod allocator;
 mod backlog;
 mod cache_thread;
 mod clients;
@@ -72,6 +73,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+pub use allocator::Allocator;
 pub use clock::now;
 pub use directory::random_bytes;
 pub use foreign::begins_like_a_node;

@@ -1,9 +1,9 @@
 //! The binary `mydatastore`. See [`mydatastore::cli`].
 
-/// Votes and scripts make many small things that live briefly, and are freed by other threads. The
-/// allocators of the C libraries are slow at that.
+/// Requests allocate many small, short-lived blocks, which other threads often free. The allocators
+/// of the C libraries are slow at that.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: mds_runtime::Allocator = mds_runtime::Allocator;
 
 fn main() -> std::process::ExitCode {
     mydatastore::cli::main()

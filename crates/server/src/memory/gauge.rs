@@ -83,8 +83,7 @@ impl Gauge for ProcessGauge {
     /// mimalloc keeps freed memory for several seconds otherwise.
     fn release(&self) {
         if is_due(&RELEASED, RELEASE_EVERY) {
-            // SAFETY: any thread may call it at any time.
-            unsafe { mimalloc::sys::mi_collect(true) };
+            mds_runtime::Allocator::release();
         }
     }
 
