@@ -6,8 +6,8 @@
 //!    the hash with their link, so an outdated page, or one from a discarded execution, is a miss.
 //! 2. Pages and indexes together stay within the capacity. No page is part of a larger buffer.
 
-use std::cell::Cell;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use mds_types::cache::{CacheUse, Resizable};
@@ -53,26 +53,33 @@ impl Page {
     }
 }
 
+/// Leads from a link straight to the indexed page that a search has found through it. A lookup in
+/// the cache would miss the CPU's caches three more times. It keeps no page in memory.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Shortcut(OnceLock<Weak<Page>>);
+
+impl Shortcut {
+    pub(super) fn follow(&self, hash: u64) -> Option<Arc<Page>> {
+        self.0.get()?.upgrade().filter(|page| page.hash == hash)
+    }
+
+    /// Only the first call counts.
+    pub(super) fn set(&self, page: &Arc<Page>) {
+        self.0.get_or_init(|| Arc::downgrade(page));
+    }
+}
+
 /// Recently written or read pages, shared by all threads.
 #[derive(Clone)]
 pub struct PageCache {
-    pages: Arc<Mutex<Cached>>,
+    shared: Arc<Shared>,
     pub(super) free: Option<FreeMemory>,
 }
 
-struct Cached {
+struct Shared {
     /// The hasher has no seed, so eviction is deterministic. Clients cannot choose page names.
-    pages: Cache<PageName, Arc<Page>, ByMemory, FxBuildHasher>,
-    hits: Cell<u64>,
-}
-
-impl Cached {
-    #[inline]
-    fn get(&self, name: &PageName) -> Option<&Arc<Page>> {
-        let page = self.pages.get(name)?;
-        self.hits.update(|hits| hits + 1);
-        Some(page)
-    }
+    pages: Mutex<Cache<PageName, Arc<Page>, ByMemory, FxBuildHasher>>,
+    hits: AtomicU64,
 }
 
 #[derive(Clone)]
@@ -88,12 +95,12 @@ impl PageCache {
     /// A cache of this capacity.
     pub fn new(bytes_max: usize) -> PageCache {
         let (hasher, lifecycle) = Default::default();
-        let cache = Cached {
-            pages: Cache::with(bytes_max as u64, ByMemory, hasher, lifecycle),
-            hits: Cell::new(0),
+        let shared = Shared {
+            pages: Mutex::new(Cache::with(bytes_max as u64, ByMemory, hasher, lifecycle)),
+            hits: AtomicU64::new(0),
         };
         PageCache {
-            pages: Arc::new(Mutex::new(cache)),
+            shared: Arc::new(shared),
             free: None,
         }
     }
@@ -111,39 +118,50 @@ impl PageCache {
         };
         match page {
             Some(page) => self.insert(name, Page::of(Bytes::copy_from_slice(page))),
-            None => drop(self.pages.lock().pages.remove(&name)),
+            None => drop(self.shared.pages.lock().remove(&name)),
         }
     }
 
     pub(super) fn capacity(&self) -> usize {
-        self.pages.lock().pages.capacity() as usize
+        self.shared.pages.lock().capacity() as usize
     }
 
     pub(super) fn insert(&self, name: PageName, page: Arc<Page>) {
-        self.pages.lock().pages.insert(name, page);
+        self.shared.pages.lock().insert(name, page);
     }
 
     pub(super) fn get(&self, name: &PageName) -> Option<Arc<Page>> {
-        self.pages.lock().get(name).cloned()
+        let page = self.shared.pages.lock().get(name).cloned()?;
+        self.count_hit();
+        Some(page)
+    }
+
+    pub(super) fn count_hit(&self) {
+        self.shared.hits.fetch_add(1, Relaxed);
+    }
+
+    /// Whether it is far from evicting a page, and so need not know which pages are used.
+    pub(super) fn has_room(&self) -> bool {
+        let pages = self.shared.pages.lock();
+        pages.weight() < pages.capacity() / 8 * 7
     }
 }
 
 impl Resizable for PageCache {
     fn usage(&self) -> CacheUse {
-        let cached = self.pages.lock();
-        let bytes = cached.pages.weight() as usize;
+        let bytes = self.shared.pages.lock().weight() as usize;
         CacheUse {
             bytes,
             live_bytes: bytes,
-            hits: cached.hits.get(),
+            hits: self.shared.hits.load(Relaxed),
         }
     }
 
     fn set_capacity(&self, bytes_max: usize) {
         loop {
-            let mut cached = self.pages.lock();
-            let least = cached.pages.weight().saturating_sub(SHRINK_STEP_BYTES);
-            cached.pages.set_capacity(least.max(bytes_max as u64));
+            let mut cached = self.shared.pages.lock();
+            let least = cached.weight().saturating_sub(SHRINK_STEP_BYTES);
+            cached.set_capacity(least.max(bytes_max as u64));
             MutexGuard::unlock_fair(cached);
             if least <= bytes_max as u64 {
                 return;
@@ -154,6 +172,6 @@ impl Resizable for PageCache {
 
 impl std::fmt::Debug for PageCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} pages", self.pages.lock().pages.len())
+        write!(f, "{} pages", self.shared.pages.lock().len())
     }
 }

@@ -3,7 +3,8 @@
 //! A search in an encoded page would have to measure everything before its key. The index is built
 //! once, stays with the page in the [cache](super::cache), and is never stored.
 //!
-//! **Invariant**: an index depends only on the bytes of its page and on the type of the entries.
+//! **Invariant**: apart from its shortcuts, an index depends only on the bytes of its page and on
+//! the type of the entries.
 
 use std::any::TypeId;
 use std::cmp::Ordering;
@@ -13,6 +14,7 @@ use bytes::Buf;
 use mds_types::prefetch::prefetch_up_to;
 
 use super::buffer::{Step, add_steps};
+use super::cache::Shortcut;
 use super::entries::USUAL_BYTES;
 use super::{Entry, INNER, INNER_UPDATED, LEAF, is_inner};
 use crate::part::{read_number, read_part};
@@ -47,11 +49,12 @@ pub(super) struct Inner {
 }
 
 /// Where a link begins: in its page, among the steps, and among the entries.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct ChildStart {
     offset: u32,
     step: u32,
     before: usize,
+    shortcut: Shortcut,
 }
 
 /// What a search needs of a link.
@@ -61,6 +64,7 @@ pub(super) struct Child<'a> {
     /// The entries below the earlier links.
     pub(super) before: usize,
     pub(super) steps: &'a [Step],
+    pub(super) shortcut: &'a Shortcut,
 }
 
 impl Index {
@@ -191,6 +195,7 @@ impl Inner {
                 offset: (page.len() - rest.len()) as u32,
                 step: steps.len() as u32,
                 before,
+                shortcut: Shortcut::default(),
             });
             let link = Written::read(&mut rest, kind)?;
             let buffer_start = link
@@ -228,6 +233,7 @@ impl Inner {
             is_first: at == 0,
             before: start.before,
             steps: &self.steps[steps],
+            shortcut: &start.shortcut,
         })
     }
 

@@ -62,7 +62,7 @@ use std::rc::Rc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use buffer::{Buffer, Change, Kind, NewEntry};
-use cache::Page;
+use cache::{Page, Shortcut};
 pub use decoded::DecodedTrees;
 use decoded::KnownLeaf;
 pub(crate) use difference::{Changed, SharedRun};
@@ -228,6 +228,7 @@ struct Link<E> {
     node: OnceCell<Rc<Node<E>>>,
     /// The child's page, once a search has found that it is a leaf.
     leaf: OnceCell<KnownLeaf>,
+    shortcut: Shortcut,
 }
 
 impl<E> Default for Node<E> {
@@ -487,6 +488,7 @@ impl<E: Entry> Link<E> {
             owns_bytes: false,
             node: OnceCell::new(),
             leaf: OnceCell::new(),
+            shortcut: Shortcut::default(),
         }
     }
 
@@ -517,6 +519,7 @@ impl<E: Entry> Link<E> {
     /// Has the page of its decoded child written, which leaves nothing to buffer.
     fn mark_changed(&mut self) {
         self.is_changed = true;
+        self.shortcut = Shortcut::default();
         self.updates = Updates::default();
         self.buffer.clear();
     }

@@ -152,6 +152,7 @@ impl Pages {
             buffer: Default::default(),
             node: Default::default(),
             leaf: Default::default(),
+            shortcut: Default::default(),
             ..*link
         };
         let before = last.map(|_| Link::of(link.from.clone(), Node::Leaf(before)));

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use mds_types::planted;
 use rustc_hash::FxHashMap;
 
-use super::cache::{Page, PageCache};
+use super::cache::{Page, PageCache, Shortcut};
 use super::index::Index;
 use super::local::LocalPages;
 use super::pages::PageName;
@@ -55,6 +55,8 @@ struct Pages {
     lent_max: usize,
     /// Whether the cache gets the pages that were placed or are local.
     keeps_read_pages: bool,
+    /// Whether searches follow [shortcuts](Shortcut). The first search decides it.
+    takes_shortcuts: Option<bool>,
     /// The size of the pages that were read, and its limit.
     read_bytes: usize,
     read_bytes_max: Option<usize>,
@@ -348,6 +350,18 @@ impl PageReader {
             return Some(page);
         }
         pages.open_indexed::<E>(name, hash)
+    }
+
+    /// The page that [`PageReader::read_indexed`] has found for this link before. The cache does
+    /// not learn which page is used, so shortcuts are taken only while it has room.
+    pub(super) fn follow(&self, shortcut: &Shortcut, hash: u64) -> Option<Arc<Page>> {
+        let pages = &mut *self.0.borrow_mut();
+        let cache = pages.lender.as_ref().and(pages.cache.as_ref())?;
+        let takes_shortcuts = *(pages.takes_shortcuts).get_or_insert_with(|| cache.has_room());
+        if !takes_shortcuts || pages.headroom.is_exhausted {
+            return None;
+        }
+        shortcut.follow(hash).inspect(|_| cache.count_hit())
     }
 
     /// As [`PageReader::read_indexed`], but the page always counts as lent.

@@ -100,15 +100,24 @@ impl<E: Entry> Tree<E> {
 
     /// The entry at a position. Unless entries are large, no page is decoded.
     pub(crate) fn read_one(&self, place: usize) -> Option<E> {
-        if self.location().is_none() || self.bytes_of(1) > SHORT_BYTES_MAX {
-            return self.get(place).cloned();
+        match self.read_short(place..place + 1) {
+            Some(mut entries) => entries.pop(),
+            None => self.get(place).cloned(),
         }
-        let mut found = None;
-        let scanned = self.scan(place..place + 1, &mut |entry| {
-            found = E::take(&mut Bytes::copy_from_slice(entry));
+    }
+
+    /// Copies the entries at these positions out of their pages, without decoding those. `None` if
+    /// the range is long, or the tree has no pages.
+    pub(crate) fn read_short(&self, places: Range<usize>) -> Option<Vec<E>> {
+        if self.location().is_none() || self.bytes_of(places.len()) > SHORT_BYTES_MAX {
+            return None;
+        }
+        let mut found = Vec::with_capacity(places.len());
+        let scanned = self.scan(places, &mut |entry| {
+            found.extend(E::take(&mut Bytes::copy_from_slice(entry)));
             Ok(())
         });
-        scanned.ok().and(found)
+        scanned.ok().map(|()| found)
     }
 }
 

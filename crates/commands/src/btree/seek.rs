@@ -14,7 +14,7 @@ use bytes::Bytes;
 use mds_types::prefetch::prefetch;
 
 use super::buffer::{Kind, Step};
-use super::cache::Page;
+use super::cache::{Page, Shortcut};
 use super::index::{Content, Leaf};
 use super::updates::NewestLeaf;
 use super::{Entry, Link, Node, Pages, overflow};
@@ -197,7 +197,7 @@ impl<E: Entry> Link<E> {
         if overflow::is_head(child.0) {
             return pages.seek_in_overflow(child, sort_key);
         }
-        let page = read_indexed::<E>(pages, child)?;
+        let page = read_child::<E>(pages, &self.shortcut, child)?;
         self.remember_if_leaf(&page);
         let gained = self.updates.search(sort_key, &mut newest);
         Some(in_indexed_page(pages, &page, sort_key, newest, DEPTH_MAX)?.behind(gained))
@@ -211,6 +211,16 @@ pub(super) fn read_indexed<E: Entry>(
 ) -> Option<Arc<Page>> {
     let name = pages.location.as_ref()?.name_of(number);
     pages.reader.read_indexed::<E>(name, hash)
+}
+
+/// As [`read_indexed`], by the link's shortcut if possible.
+fn read_child<E: Entry>(
+    pages: &Pages,
+    shortcut: &Shortcut,
+    (number, hash): (u64, u64),
+) -> Option<Arc<Page>> {
+    let read = || read_indexed::<E>(pages, (number, hash)).inspect(|page| shortcut.set(page));
+    pages.reader.follow(shortcut, hash).or_else(read)
 }
 
 fn in_indexed_page<'a, E: Entry>(
@@ -241,7 +251,7 @@ fn in_indexed_page<'a, E: Entry>(
     let spot = if overflow::is_head(target.0) {
         pages.seek_in_overflow(target, sort_key)?
     } else {
-        let below = read_indexed::<E>(pages, target)?;
+        let below = read_child::<E>(pages, child.shortcut, target)?;
         in_indexed_page(pages, &below, sort_key, newest, depth.checked_sub(1)?)?
     };
     let mut spot = spot.behind(gained);

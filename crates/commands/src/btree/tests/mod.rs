@@ -37,6 +37,8 @@ struct Kept<E: Entry> {
     tree: Tree<E>,
     sizes: Sizes,
     pages: PageCache,
+    /// Its reader has a lender, as that of a sequencer, and so follows shortcuts.
+    has_lender: bool,
     written_bytes: usize,
 }
 
@@ -46,6 +48,7 @@ impl<E: Entry> Kept<E> {
             tree,
             sizes,
             pages: PageCache::new(1 << 30),
+            has_lender: false,
             written_bytes: 0,
         }
     }
@@ -65,6 +68,9 @@ impl<E: Entry> Kept<E> {
         self.tree.put_root(&mut root);
         self.written_bytes += root.len();
         reader.set_cache(&pages, usize::MAX);
+        if self.has_lender {
+            reader.set_lender(Box::new(|_| None), usize::MAX);
+        }
         let location = self.tree.location().unwrap().clone();
         self.tree = Tree::take_root(location, root.freeze(), reader).unwrap();
     }
@@ -85,6 +91,7 @@ fn each_key_is_found_at_its_position_however_the_tree_has_grown_and_shrunk() {
         let entry = |score: u64| -> Scored { (score as f64, member.clone()) };
         let mut model = BTreeMap::from([(9_999, entry(9_999))]);
         let mut kept = Kept::new(Tree::of([entry(9_999)]), sizes);
+        kept.has_lender = seed % 4 != 0;
         for round in 0..400 {
             for _ in 0..3 {
                 let from = random.below(400);
@@ -235,4 +242,23 @@ pub(crate) fn pages_below(page: Bytes) -> Vec<u64> {
         Some(Node::Inner(links)) => links.iter().filter_map(|link| link.page).collect(),
         _ => Vec::new(),
     }
+}
+
+#[test]
+fn a_shortcut_is_taken_only_to_the_current_page_while_the_cache_has_room() {
+    let page = Page::of(Bytes::from_static(b"page"));
+    let shortcut = Shortcut::default();
+    shortcut.set(&page);
+    let is_followed = |cache_bytes, hash| {
+        let reader = PageReader::default();
+        reader.set_cache(&PageCache::new(cache_bytes), usize::MAX);
+        reader.set_lender(Box::new(|_| None), usize::MAX);
+        reader.follow(&shortcut, hash).is_some()
+    };
+    let hash = page.hash;
+    assert!(is_followed(1 << 20, hash));
+    assert!(!is_followed(1 << 20, hash + 1));
+    assert!(!is_followed(0, hash));
+    drop(page);
+    assert!(!is_followed(1 << 20, hash));
 }

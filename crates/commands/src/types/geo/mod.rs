@@ -28,7 +28,10 @@ impl SortedSet {
                 .count_before(&sort_key_of_score(end).to_be_bytes())
         };
         let within = before(scores.start)..before(scores.end);
-        self.entries.walk(within, feed).map(|(_, entry)| entry)
+        let short = self.entries.read_short(within.clone());
+        let long = short.is_none().then(|| self.entries.walk(within, feed));
+        let long = long.into_iter().flatten().map(|(_, entry)| entry);
+        short.into_iter().flatten().chain(long)
     }
 }
 
