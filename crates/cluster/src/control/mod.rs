@@ -70,6 +70,11 @@ use crate::view::ClusterView;
 /// Nanoseconds.
 const TICK_NS: u64 = 100_000_000;
 
+/// A node that founds a cluster alone waits for nobody. So it has shorter ticks meanwhile, for a
+/// limited time after its start.
+const FOUNDING_TICK_NS: u64 = 5_000_000;
+const FOUNDING_NS_MAX: u64 = 1_000_000_000;
+
 /// The control plane of one node.
 pub struct Control {
     local: LocalNode,
@@ -86,6 +91,7 @@ pub struct Control {
     rejoin: rejoin::Rejoin,
     ring_entry: ring_entry::RingEntry,
     publisher: publisher::ViewPublisher,
+    opened_ns: u64,
     next_tick_ns: u64,
     is_failure_reported: bool,
 }
@@ -143,6 +149,7 @@ impl Control {
             rejoin: rejoin::Rejoin::default(),
             ring_entry: ring_entry::RingEntry::default(),
             publisher,
+            opened_ns: mono_ns,
             next_tick_ns: mono_ns,
             is_failure_reported: false,
             local,
@@ -241,6 +248,9 @@ impl Control {
                 self.tick();
                 self.run_tasks();
             }
+            if now_ns < self.opened_ns + FOUNDING_NS_MAX && self.is_founding_alone() {
+                self.next_tick_ns = self.next_tick_ns.min(now_ns + FOUNDING_TICK_NS);
+            }
         }
         self.bootstrap.answer_inits(&mut self.local);
         self.ring_changes.expire(&mut self.local);
@@ -249,6 +259,15 @@ impl Control {
             self.ring_entry.on_answer(answer);
         }
         self.publisher.refresh(&mut self.local);
+    }
+
+    fn is_founding_alone(&self) -> bool {
+        if let Some(plan) = self.bootstrap.plan() {
+            return plan.members.len() == 1;
+        }
+        let consensus = &self.local.consensus;
+        consensus.state(|state| state.members.len() == 1 && state.level < FeatureLevel::KNOWN)
+            == Some(true)
     }
 
     fn advance(&mut self, mono_ns: u64) {
