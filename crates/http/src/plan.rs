@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use mds_cluster::state::PlannedChange;
 use mds_cluster::{AdminRequest, ClusterView};
-use mds_health::plan::{Plan, RefusalKind};
+use mds_health::plan::{Plan, RefusalKind, Usage};
 use mds_runtime::NodeHandle;
 use mds_types::{Ring, Rings};
 
@@ -23,48 +23,39 @@ pub(super) async fn show(State(app): Shared, body: Body) -> Handled {
     let asked = ring_request::read(body).await?;
     let planned = ring_request::change_of(&app.database.view(), &asked)?.planned();
     let planned = planned.ok_or_else(|| bad_request(format!("`{}` has no plan", asked.action)))?;
-    let plan = make(&app, app.database.view(), planned, &asked).await;
+    let plan = make(app.database.view(), planned, usage(&app).await, &asked).await;
     Ok(reply::ok(
         &plan.map_err(|why| Refusal::new(StatusCode::CONFLICT, why))?,
     ))
 }
 
-/// Refuses a change that cannot work. One that has no plan is left to the Raft leader, whose view
-/// of the ring may be newer, and which gives the reason if it refuses.
+/// Refuses a change that cannot work. One that has no plan is left to the Raft leader, which gives
+/// the reason if it refuses.
 pub(super) async fn check(
     app: &Arc<App>,
-    planned: PlannedChange,
+    mut planned: PlannedChange,
     asked: &RingChangeBody,
 ) -> Result<(), Refusal> {
+    // Only the leader decides whether a node is dead. It may know that before this node does.
+    planned.change.forced = true;
+    let usage = usage(app).await;
     for view in possible_starts(&app.database.view()) {
-        check_on(app, view, planned.clone(), asked).await?;
+        let Ok(plan) = make(view, planned.clone(), usage.clone(), asked).await else {
+            continue;
+        };
+        let cause = if (asked.digest.as_ref()).is_some_and(|shown| *shown != plan.digest) {
+            "The plan has shown other nodes, zones or weights than this change would lead to: make \
+             the plan again"
+                .to_owned()
+        } else if plan.refusals.is_empty() {
+            continue;
+        } else {
+            reasons(&plan)
+        };
+        let message = format!("the ring was not changed. {cause}");
+        return Err(Refusal::new(StatusCode::CONFLICT, message));
     }
     Ok(())
-}
-
-async fn check_on(
-    app: &Arc<App>,
-    view: Arc<ClusterView>,
-    planned: PlannedChange,
-    asked: &RingChangeBody,
-) -> Result<(), Refusal> {
-    match make(app, view, planned, asked).await {
-        Ok(plan)
-            if asked
-                .digest
-                .as_ref()
-                .is_some_and(|shown| *shown != plan.digest) =>
-        {
-            let message = "the ring was not changed. The plan has shown other nodes, zones or \
-                weights than this change would lead to: make the plan again";
-            Err(Refusal::new(StatusCode::CONFLICT, message))
-        }
-        Ok(plan) if !plan.refusals.is_empty() => {
-            let message = format!("the ring was not changed. {}", reasons(&plan));
-            Err(Refusal::new(StatusCode::CONFLICT, message))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Approves the changes that the node would begin by itself, unless they cannot work. Ends with the
@@ -77,9 +68,9 @@ pub async fn approve_due_changes(app: Arc<App>, mut node: NodeHandle) {
             let view = app.database.view();
             let view = stable_on(&view, ring_request::latest_ring(&view));
             let plan = make(
-                &app,
                 view,
                 change.clone().into(),
+                usage(&app).await,
                 &RingChangeBody::default(),
             )
             .await;
@@ -133,17 +124,21 @@ fn reasons(plan: &Plan) -> String {
     Vec::from_iter(texts).join(" ")
 }
 
-/// The plan, without the refusals that the request overrules.
-async fn make(
-    app: &Arc<App>,
-    view: Arc<ClusterView>,
-    planned: PlannedChange,
-    asked: &RingChangeBody,
-) -> Result<Plan, String> {
+/// Asks all nodes what they store.
+async fn usage(app: &Arc<App>) -> Usage {
     let mut fields = app.settings.fields.iter();
     let rate = fields.find(|field| field.name == "copy_bytes_per_s");
     let rate = rate.and_then(|field| mds_units::bytes(&field.value).ok());
-    let usage = diagnostics::usage(app, rate.unwrap_or(u64::MAX)).await;
+    diagnostics::usage(app, rate.unwrap_or(u64::MAX)).await
+}
+
+/// The plan, without the refusals that the request overrules.
+async fn make(
+    view: Arc<ClusterView>,
+    planned: PlannedChange,
+    usage: Usage,
+    asked: &RingChangeBody,
+) -> Result<Plan, String> {
     // The placement of a large ring takes too long for a thread that serves requests.
     let planning =
         tokio::task::spawn_blocking(move || mds_health::plan::plan(&view, &planned, &usage));

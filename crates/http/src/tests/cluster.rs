@@ -428,6 +428,14 @@ fn a_change_is_planned_by_zone_and_refused_if_its_plan_is() {
     served.database.set_view(reweighed);
     let refused = post("/v1/transition", &body);
     assert!(refused.json().to_string().contains("make the plan again"));
+
+    // The leader may know that a node is dead before this one does.
+    let mut unaware = view.clone();
+    unaware.peers.get_mut(&NodeId(3)).unwrap().alive = true;
+    served.database.set_view(unaware);
+    body["remove"] = json!(["node-3"]);
+    let refused = post("/v1/transition", &body).json().to_string();
+    assert!(refused.contains("make the plan again"), "{refused}");
     served.database.set_view(view.clone());
 
     // A change that has to wait for another one is checked too.
