@@ -40,9 +40,11 @@ impl Caches {
         let shared = Arc::new((self, shares));
         let thread = crate::spawn_thread("mds-caches", move || {
             let (caches, shares) = &*shared;
+            let mut for_flushes = Some(Arc::downgrade(&shared));
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Some(store) = caches.store.get() {
-                    let shared = Arc::downgrade(&shared);
+                if let Some(store) = caches.store.get()
+                    && let Some(shared) = for_flushes.take()
+                {
                     store.resize_caches_with(move || resize_for_flush(&shared));
                 }
                 caches.resize(&mut shares.lock());

@@ -18,22 +18,23 @@ use super::store_turns::Load;
 /// Where the core's outputs go: sockets, the store's threads, and who asked.
 pub(super) struct Outputs<'a>(pub(super) &'a Rc<DataLoop>);
 
-/// The writes that a result acknowledges.
-fn writes_in(result: &Result<Outcome, RequestError>) -> usize {
+/// The outcomes of one kind in a result.
+fn count_in(result: &Result<Outcome, RequestError>, counts: fn(&Outcome) -> bool) -> usize {
     match result {
-        Ok(Outcome::Written { .. } | Outcome::Updated { .. }) => 1,
-        Ok(Outcome::Pipeline { results, .. }) => results.iter().map(writes_in).sum(),
-        _ => 0,
+        Ok(Outcome::Pipeline { results, .. }) => {
+            results.iter().map(|result| count_in(result, counts)).sum()
+        }
+        Ok(outcome) => usize::from(counts(outcome)),
+        Err(_) => 0,
     }
 }
 
-/// The reads that a result answers.
-fn reads_in(result: &Result<Outcome, RequestError>) -> usize {
-    match result {
-        Ok(Outcome::Evaluated { .. } | Outcome::Read { .. }) => 1,
-        Ok(Outcome::Pipeline { results, .. }) => results.iter().map(reads_in).sum(),
-        _ => 0,
-    }
+fn is_write(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Written { .. } | Outcome::Updated { .. })
+}
+
+fn is_read(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Evaluated { .. } | Outcome::Read { .. })
 }
 
 impl Driver for Outputs<'_> {
@@ -80,9 +81,9 @@ impl Driver for Outputs<'_> {
         now: Now,
         answers: Vec<(Tag, Result<Outcome, RequestError>)>,
     ) {
-        let writes = answers.iter().map(|(_, result)| writes_in(result));
+        let writes = answers.iter().map(|(_, result)| count_in(result, is_write));
         self.0.writes_answered.set(writes.sum());
-        let reads = answers.iter().map(|(_, result)| reads_in(result));
+        let reads = answers.iter().map(|(_, result)| count_in(result, is_read));
         self.0
             .reads_served
             .update(|served| served + reads.sum::<usize>());
