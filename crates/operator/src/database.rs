@@ -1,4 +1,4 @@
-//! The part of the administration API (`docs/reference/http.md`) that the operator needs.
+//! The part of the administration API (`crates/http/README.md`) that the operator needs.
 //!
 //! Pods are asked at their IP addresses, which no certificate names. So what a node has to show is
 //! the name that all nodes have: [`NODE_NAME`].
