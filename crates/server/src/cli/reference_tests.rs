@@ -1,5 +1,6 @@
 //! Generates `docs/reference/cli.md` from the definition of the command line, and compares them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory};
@@ -83,8 +84,72 @@ fn table(rows: &[String]) -> String {
     }
 }
 
+/// An option that so many commands have, with the same help, is described once.
+const SHARING_COMMANDS_MIN: usize = 3;
+
+/// Options that are described in a table of their own.
+struct Group {
+    title: &'static str,
+    rows: Vec<String>,
+}
+
+impl Group {
+    /// Takes its rows out of those of a command, and returns the sentence that names them.
+    fn take_from(&self, own: &mut Vec<String>) -> String {
+        let taken = Vec::from_iter(own.extract_if(.., |row| self.rows.contains(row)));
+        let title = self.title.to_lowercase();
+        let link = format!("[{title}](#{})", title.replace(' ', "-"));
+        if taken.is_empty() {
+            String::new()
+        } else if taken.len() == self.rows.len() {
+            format!("\nIt takes the {link}.\n")
+        } else {
+            let names = Vec::from_iter(taken.iter().map(|row| format!("`{}`", flag_in(row))));
+            format!("\nOf the {link} it takes {}.\n", names.join(", "))
+        }
+    }
+}
+
+/// The first name in a row, without its value.
+fn flag_in(row: &str) -> &str {
+    row.split(['`', ' ']).nth(2).unwrap()
+}
+
+fn is_setting(argument: &Arg) -> bool {
+    argument.get_help_heading() == Some("Node configuration")
+}
+
+fn own_rows(command: &Command) -> Vec<String> {
+    rows((command.get_arguments()).filter(|argument| !is_setting(argument)))
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    (command.get_subcommands()).filter(|below| below.get_name() != "help")
+}
+
+fn count_rows(command: &Command, counts: &mut BTreeMap<String, usize>) {
+    for row in own_rows(command) {
+        *counts.entry(row).or_default() += 1;
+    }
+    subcommands(command).for_each(|below| count_rows(below, counts));
+}
+
+/// The options that many commands have. Of two with one name, only the more frequent one counts.
+fn shared_rows(root: &Command, connection: &[String]) -> Vec<String> {
+    let mut counts = BTreeMap::new();
+    count_rows(root, &mut counts);
+    let mut shared = Vec::from_iter(counts.into_iter().filter(|(row, count)| {
+        *count >= SHARING_COMMANDS_MIN
+            && flag_in(row).starts_with("--")
+            && !connection.contains(row)
+    }));
+    shared.sort_by_key(|(row, count)| (flag_in(row).to_owned(), std::cmp::Reverse(*count)));
+    shared.dedup_by_key(|(row, _)| flag_in(row).to_owned());
+    shared.into_iter().map(|(row, _)| row).collect()
+}
+
 /// The section of a command, followed by those of its subcommands.
-fn section(command: &Command, heading: &str, connection: &[String]) -> String {
+fn section(command: &Command, heading: &str, groups: &[Group]) -> String {
     let name = command.get_bin_name().unwrap();
     let name = name.trim_start_matches("mydatastore ");
     let mut text = format!("\n{heading} `{name}`\n");
@@ -97,26 +162,19 @@ fn section(command: &Command, heading: &str, connection: &[String]) -> String {
         text += &format!("\nAlias: `{alias}`.\n");
     }
 
-    // Options that many commands share are described once.
-    let is_setting = |it: &&Arg| it.get_help_heading() == Some("Node configuration");
-    let mut own = rows(command.get_arguments().filter(|it| !is_setting(it)));
-    let connects = connection.iter().all(|row| own.contains(row));
-    own.retain(|row| !connects || !connection.contains(row));
+    let mut own = own_rows(command);
+    let sentences = String::from_iter(groups.iter().map(|group| group.take_from(&mut own)));
     text += &table(&own);
-    if connects {
-        text += "\nIt takes the [connection options](#connection-options).\n";
-    }
-    if command.get_arguments().any(|it| is_setting(&it)) {
+    text += &sentences;
+    if command.get_arguments().any(is_setting) {
         text += "\nIt takes every [setting of a node](configuration.md) as an option.\n";
     }
 
     if let Some(after) = command.get_after_help() {
         text += &paragraphs(&after.to_string());
     }
-    for below in command.get_subcommands() {
-        if below.get_name() != "help" {
-            text += &section(below, &format!("{heading}#"), connection);
-        }
+    for below in subcommands(command) {
+        text += &section(below, &format!("{heading}#"), groups);
     }
     text
 }
@@ -126,19 +184,27 @@ fn page() -> String {
     root.build();
     // `ping` has the options of `NodeArgs`, and no others.
     let connection = rows(root.find_subcommand("ping").unwrap().get_arguments());
+    let shared = shared_rows(&root, &connection);
+    let groups = [
+        ("Connection options", connection),
+        ("Shared options", shared),
+    ];
+    let groups = groups.map(|(title, rows)| Group { title, rows });
     let (mut index, mut sections) = (String::new(), String::new());
     for (task, commands) in help::tasks(&root) {
         let names = commands.iter().map(|command| command.get_name());
         let links = Vec::from_iter(names.map(|name| format!("[`{name}`](#{name})")));
         index += &format!("| {task} | {} |\n", links.join(", "));
         sections += &format!("\n## {task}\n");
-        sections.extend(commands.iter().map(|it| section(it, "###", &connection)));
+        sections.extend(
+            commands
+                .iter()
+                .map(|command| section(command, "###", &groups)),
+        );
     }
-    format!(
-        "{INTRODUCTION}\n| Task | Commands |\n|---|---|\n{index}{EXIT_CODES}\n\
-         ## Connection options\n{}{sections}",
-        table(&connection)
-    )
+    let tables = groups.map(|group| format!("\n## {}\n{}", group.title, table(&group.rows)));
+    let tables = tables.concat();
+    format!("{INTRODUCTION}\n| Task | Commands |\n|---|---|\n{index}{EXIT_CODES}{tables}{sections}")
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl Args for ConfigFlags {
             .value_name("FILE")
             .value_parser(clap::value_parser!(PathBuf))
             .help(format!(
-                "TOML file with any of the fields below [env: {}]",
+                "TOML file with settings of a node [env: {}]",
                 super::ENV_CONFIG_FILE
             ));
         FIELDS.iter().fold(command.arg(file), |command, field| {
