@@ -176,6 +176,7 @@ async fn dial_task(shared: Rc<DataLoop>, node: NodeId) {
     let mut backoff = transport::Backoff::default();
     loop {
         let view = shared.view.borrow().clone();
+        let mut pause_start = tokio::time::Instant::now();
         let dialled = transport::dial(&view, &shared.hello, node, &shared.tls).await;
         match dialled {
             Err(transport::DialError::Foreign(_)) => shared.health.lock().foreign.insert(node),
@@ -188,10 +189,12 @@ async fn dial_task(shared: Rc<DataLoop>, node: NodeId) {
                 backoff.reset();
                 serve_link(&shared, node, None, stream.into_parts(), input).await;
                 tracing::info!(peer = %node, name, "connection to a peer closed");
+                pause_start = tokio::time::Instant::now();
             }
             Err(error) => backoff.note(node, &error),
         }
-        tokio::time::sleep(backoff.next()).await;
+        // The time of a failed dial counts, so that a returning host is called without a gap.
+        tokio::time::sleep_until(pause_start + backoff.next()).await;
     }
 }
 

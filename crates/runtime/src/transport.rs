@@ -17,6 +17,7 @@ use mds_tls::{Mode, Stream, Tls};
 use mds_types::{ClusterId, IncarnationId, MemberInfo, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 use super::foreign;
 use super::introductions::Introductions;
@@ -27,6 +28,10 @@ pub(super) const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// An idle connection is probed this often, to find out that the other side's machine is gone.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
+
+/// While a host drops packets, a new connection is begun this often. TCP repeats its SYN only after
+/// a second, and a member that returns empty [listens](mds_cluster::membership::Admission) for less.
+const CONNECT_EVERY: Duration = Duration::from_millis(400);
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
@@ -98,7 +103,11 @@ pub(super) async fn connect(
         false => DialError::Failed(format!("the TLS handshake with {addr} failed: {error}")),
     };
     let shake = async {
-        let stream = TcpStream::connect(addr).await.map_err(io)?;
+        let attempt = || async {
+            let resolved = Vec::from_iter(tokio::net::lookup_host(addr).await?);
+            Ok(async move { TcpStream::connect(&resolved[..]).await })
+        };
+        let stream = first_to_end(attempt).await.map_err(io)?;
         tune(&stream).map_err(io)?;
         let mut stream = match tls.to_nodes() {
             Some(config) => mds_tls::connect(stream, config).await.map_err(of_tls)?,
@@ -110,6 +119,32 @@ pub(super) async fn connect(
     let late = |_| DialError::Failed(format!("{addr} did not finish the handshake in time"));
     let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake).await;
     shaken.map_err(late)?
+}
+
+/// Prepares and begins an attempt every [`CONNECT_EVERY`], until one ends. The earlier ones go on,
+/// because the peer may be farther away than that.
+async fn first_to_end<T: Send + 'static, Prepared, Attempt>(
+    prepare: impl Fn() -> Prepared,
+) -> std::io::Result<T>
+where
+    Prepared: Future<Output = std::io::Result<Attempt>>,
+    Attempt: Future<Output = std::io::Result<T>> + Send + 'static,
+{
+    let mut attempts = JoinSet::new();
+    let mut pause = Duration::ZERO;
+    loop {
+        let next = async {
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            prepare().await
+        };
+        tokio::select! {
+            Some(ended) = attempts.join_next() => return ended?,
+            attempt = next => drop(attempts.spawn(attempt?)),
+        }
+        pause = CONNECT_EVERY;
+    }
 }
 
 /// Sends the hello. Returns what came behind the welcome.
@@ -391,6 +426,28 @@ mod tests {
                 read.map_or(Vec::new(), |frame| frame.unwrap().to_vec()),
             )
         })
+    }
+
+    /// A full backlog drops SYNs, as the host of a removed container does.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_host_that_has_dropped_the_first_syn_is_called_on_a_new_connection() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let addr = listener.local_addr().unwrap();
+        let _in_backlog = TcpStream::connect(addr).await.unwrap();
+        let prepared = std::cell::Cell::new(0);
+        let attempt = || async {
+            prepared.update(|count| count + 1);
+            if prepared.get() == 2 {
+                listener.accept().await?;
+            }
+            Ok(TcpStream::connect(addr))
+        };
+        let connected = tokio::time::timeout(Duration::from_secs(60), first_to_end(attempt)).await;
+        assert!(matches!(connected, Ok(Ok(_))));
+        assert!(prepared.get() >= 2);
     }
 
     fn framed(payload: &[u8]) -> Vec<u8> {
