@@ -29,6 +29,14 @@ pub(super) async fn profile(State(app): Shared, RawQuery(query): RawQuery) -> Ha
         return Err(Refusal::new(StatusCode::FORBIDDEN, how));
     }
     let (seconds, is_svg) = asked(query.as_deref())?;
+    if !app.settings.memory.admits(sampling::SYMBOLS_BYTES) {
+        let why = format!(
+            "a profile needs {} MiB for the names of the functions, and that is not free below \
+             memory_max: raise the limit, or use perf",
+            sampling::SYMBOLS_BYTES >> 20
+        );
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
+    }
     let stacks = sampling::take(Duration::from_secs(seconds.into())).await;
     let stacks = stacks.map_err(|error| match error {
         ProfileError::Busy => Refusal::new(StatusCode::CONFLICT, error.to_string()),

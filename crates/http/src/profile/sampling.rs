@@ -25,6 +25,9 @@ pub(crate) const SAMPLES_HZ: i32 = 99;
 /// The longest profile, seconds.
 pub const SECONDS_MAX: u32 = 60;
 
+/// The memory that the symbol tables of a release build take while the names are looked up.
+pub(crate) const SYMBOLS_BYTES: usize = 180 * 1024 * 1024;
+
 /// Held while one is being taken. The signal and its timer are the process', so this is too.
 static TURN: Semaphore = Semaphore::const_new(1);
 
@@ -70,6 +73,7 @@ pub(crate) async fn take(time: Duration) -> Result<Stacks, ProfileError> {
     let named = tokio::task::spawn_blocking(move || {
         let report = guard.report().build();
         drop(guard);
+        backtrace::clear_symbol_cache();
         drop(turn);
         report.map(|report| stacks_of(&report))
     });

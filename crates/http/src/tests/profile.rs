@@ -28,6 +28,19 @@ fn a_profile_has_to_be_allowed() {
 }
 
 #[test]
+fn a_profile_that_would_pass_the_memory_limit_is_refused() {
+    use mds_node::memory::{Budget, Memory};
+    let used_bytes = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(100 << 20));
+    let served = Served::with(|settings| {
+        settings.is_profiling_allowed = true;
+        settings.memory = Memory::new(Budget::new(Some(256 << 20)), used_bytes);
+    });
+    let answer = served.get("/debug/pprof/profile?seconds=1");
+    assert_eq!(answer.status, 503);
+    assert!(answer.text().contains("memory_max"), "{}", answer.text());
+}
+
+#[test]
 fn a_profile_names_what_the_process_does_and_there_is_one_at_a_time() {
     let served = Served::with(|settings| settings.is_profiling_allowed = true);
     for (query, what) in [
