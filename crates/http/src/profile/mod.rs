@@ -37,7 +37,8 @@ pub(super) async fn profile(State(app): Shared, RawQuery(query): RawQuery) -> Ha
         );
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
     }
-    let stacks = sampling::take(Duration::from_secs(seconds.into())).await;
+    let time = Duration::from_secs(seconds.into());
+    let stacks = sampling::take(time, app.settings.memory.clone()).await;
     let stacks = stacks.map_err(|error| match error {
         ProfileError::Busy => Refusal::new(StatusCode::CONFLICT, error.to_string()),
         ProfileError::Failed(_) => {

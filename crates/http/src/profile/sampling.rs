@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use mds_node::memory::Memory;
 use tokio::sync::Semaphore;
 
 /// Samples for each second of processor time. Odd, so as not to fall into step with what happens
@@ -26,7 +27,7 @@ pub(crate) const SAMPLES_HZ: i32 = 99;
 pub const SECONDS_MAX: u32 = 60;
 
 /// The memory that the symbol tables of a release build take while the names are looked up.
-pub(crate) const SYMBOLS_BYTES: usize = 180 * 1024 * 1024;
+pub(crate) const SYMBOLS_BYTES: usize = 210 * 1024 * 1024;
 
 /// Held while one is being taken. The signal and its timer are the process', so this is too.
 static TURN: Semaphore = Semaphore::const_new(1);
@@ -60,7 +61,7 @@ pub(crate) type Stacks = BTreeMap<Vec<String>, u64>;
 ///
 /// # Errors
 /// [`ProfileError`].
-pub(crate) async fn take(time: Duration) -> Result<Stacks, ProfileError> {
+pub(crate) async fn take(time: Duration, memory: Memory) -> Result<Stacks, ProfileError> {
     let turn = TURN.try_acquire().map_err(|_| ProfileError::Busy)?;
     let builder = pprof::ProfilerGuardBuilder::default().frequency(SAMPLES_HZ);
     // What the kernel maps into a process has no tables to unwind it by.
@@ -71,11 +72,12 @@ pub(crate) async fn take(time: Duration) -> Result<Stacks, ProfileError> {
     // Names are looked up in the program's own tables: a second or so, which the runtime need not
     // wait for.
     let named = tokio::task::spawn_blocking(move || {
-        let report = guard.report().build();
+        let stacks = guard.report().build().map(|report| stacks_of(&report));
         drop(guard);
         backtrace::clear_symbol_cache();
+        memory.release();
         drop(turn);
-        report.map(|report| stacks_of(&report))
+        stacks
     });
     match named.await {
         Ok(stacks) => Ok(stacks?),

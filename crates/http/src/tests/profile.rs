@@ -62,7 +62,8 @@ fn a_profile_names_what_the_process_does_and_there_is_one_at_a_time() {
         // The first has begun when the second is asked for: they are polled in this order.
         let take_two = || {
             let (stacks, refused) = runtime.block_on(async {
-                let first = crate::profile::sampling::take(Duration::from_secs(1));
+                let first =
+                    crate::profile::sampling::take(Duration::from_secs(1), Default::default());
                 let served = &served;
                 let second = async { served.get("/debug/pprof/profile?seconds=1") };
                 tokio::join!(biased; first, second)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-/// Members call a missing peer at least every 500 ms, also if its host has dropped their packets.
+/// Members call a missing peer every 500 ms or sooner, if they can resolve its address.
 const LISTEN: Duration = Duration::from_millis(650);
 
 /// Whether a node calls this peer port. This runs before the own node does, so that nodes which
