@@ -54,6 +54,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_disk::Disk;
 use mds_disk::datadir::DataDir;
+use mds_raft::state::ClusterState;
 use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion};
 
 pub use self::local::ControlCounters;
@@ -71,7 +72,7 @@ use crate::view::ClusterView;
 const TICK_NS: u64 = 100_000_000;
 
 /// A node that founds a cluster alone waits for nobody. So it has shorter ticks meanwhile, for a
-/// limited time after its start.
+/// limited time.
 const FOUNDING_TICK_NS: u64 = 5_000_000;
 const FOUNDING_NS_MAX: u64 = 1_000_000_000;
 
@@ -91,7 +92,8 @@ pub struct Control {
     rejoin: rejoin::Rejoin,
     ring_entry: ring_entry::RingEntry,
     publisher: publisher::ViewPublisher,
-    opened_ns: u64,
+    /// When this start began to found a cluster alone.
+    founding_since_ns: Option<u64>,
     next_tick_ns: u64,
     is_failure_reported: bool,
 }
@@ -149,7 +151,7 @@ impl Control {
             rejoin: rejoin::Rejoin::default(),
             ring_entry: ring_entry::RingEntry::default(),
             publisher,
-            opened_ns: mono_ns,
+            founding_since_ns: None,
             next_tick_ns: mono_ns,
             is_failure_reported: false,
             local,
@@ -248,7 +250,7 @@ impl Control {
                 self.tick();
                 self.run_tasks();
             }
-            if now_ns < self.opened_ns + FOUNDING_NS_MAX && self.is_founding_alone() {
+            if self.is_founding_alone() {
                 self.next_tick_ns = self.next_tick_ns.min(now_ns + FOUNDING_TICK_NS);
             }
         }
@@ -261,13 +263,15 @@ impl Control {
         self.publisher.refresh(&mut self.local);
     }
 
-    fn is_founding_alone(&self) -> bool {
-        if let Some(plan) = self.bootstrap.plan() {
-            return plan.members.len() == 1;
+    fn is_founding_alone(&mut self) -> bool {
+        let now_ns = self.local.now_ns;
+        let plan = self.bootstrap.plan();
+        if plan.is_some_and(|plan| plan.members.len() == 1) {
+            self.founding_since_ns.get_or_insert(now_ns);
         }
-        let consensus = &self.local.consensus;
-        consensus.state(|state| state.members.len() == 1 && state.level < FeatureLevel::KNOWN)
-            == Some(true)
+        let is_done = |state: &ClusterState| state.level == FeatureLevel::KNOWN;
+        (self.founding_since_ns).is_some_and(|since_ns| now_ns < since_ns + FOUNDING_NS_MAX)
+            && self.local.consensus.state(is_done) != Some(true)
     }
 
     fn advance(&mut self, mono_ns: u64) {

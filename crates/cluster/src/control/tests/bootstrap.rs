@@ -74,6 +74,7 @@ fn a_single_node_is_a_cluster_too() {
 fn a_node_that_founds_alone_waits_for_no_tick() {
     let mut world = World::new(4, 1);
     world.init(0, 1);
+    world.run_until(SECOND, |world| !world.view(0).cluster.is_none());
     world.run_until(SECOND / 10, |world| {
         world.view(0).level == world.nodes[0].knows && world.standing_is(&MemberState::Active, &[0])
     });
