@@ -352,16 +352,32 @@ impl PageReader {
         pages.open_indexed::<E>(name, hash)
     }
 
-    /// The page that [`PageReader::read_indexed`] has found for this link before. The cache does
-    /// not learn which page is used, so shortcuts are taken only while it has room.
-    pub(super) fn follow(&self, shortcut: &Shortcut, hash: u64) -> Option<Arc<Page>> {
-        let pages = &mut *self.0.borrow_mut();
-        let cache = pages.lender.as_ref().and(pages.cache.as_ref())?;
-        let takes_shortcuts = *(pages.takes_shortcuts).get_or_insert_with(|| cache.has_room());
-        if !takes_shortcuts || pages.headroom.is_exhausted {
-            return None;
+    /// The page of a link's shortcut, or else the one that `read` finds. Shortcuts are made and
+    /// taken only while the cache has room: it does not learn which pages they lead to, and each
+    /// holds a few bytes of an evicted page.
+    pub(super) fn by_shortcut(
+        &self,
+        shortcut: &Shortcut,
+        hash: u64,
+        read: impl FnOnce() -> Option<Arc<Page>>,
+    ) -> Option<Arc<Page>> {
+        let mut borrowed = self.0.borrow_mut();
+        let pages = &mut *borrowed;
+        let cache = pages.lender.as_ref().and(pages.cache.as_ref());
+        let cache = cache.filter(|cache| {
+            *(pages.takes_shortcuts).get_or_insert_with(|| cache.has_room())
+                && !pages.headroom.is_exhausted
+        });
+        let Some(cache) = cache else {
+            drop(borrowed);
+            return read();
+        };
+        if let Some(page) = shortcut.follow(hash) {
+            cache.count_hit();
+            return Some(page);
         }
-        shortcut.follow(hash).inspect(|_| cache.count_hit())
+        drop(borrowed);
+        read().inspect(|page| shortcut.set(page))
     }
 
     /// As [`PageReader::read_indexed`], but the page always counts as lent.

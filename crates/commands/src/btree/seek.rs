@@ -219,8 +219,8 @@ fn read_child<E: Entry>(
     shortcut: &Shortcut,
     (number, hash): (u64, u64),
 ) -> Option<Arc<Page>> {
-    let read = || read_indexed::<E>(pages, (number, hash)).inspect(|page| shortcut.set(page));
-    pages.reader.follow(shortcut, hash).or_else(read)
+    let read = || read_indexed::<E>(pages, (number, hash));
+    pages.reader.by_shortcut(shortcut, hash, read)
 }
 
 fn in_indexed_page<'a, E: Entry>(

@@ -253,7 +253,7 @@ fn a_shortcut_is_taken_only_to_the_current_page_while_the_cache_has_room() {
         let reader = PageReader::default();
         reader.set_cache(&PageCache::new(cache_bytes), usize::MAX);
         reader.set_lender(Box::new(|_| None), usize::MAX);
-        reader.follow(&shortcut, hash).is_some()
+        reader.by_shortcut(&shortcut, hash, || None).is_some()
     };
     let hash = page.hash;
     assert!(is_followed(1 << 20, hash));
