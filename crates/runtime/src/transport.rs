@@ -30,7 +30,7 @@ pub(super) const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 
 /// While a host drops packets, a new connection is begun this often. TCP repeats its SYN only after
-/// a second, and a member that returns empty [listens](mds_cluster::membership::Admission) for less.
+/// a second, and a member that returns empty listens for less than that before it serves.
 const CONNECT_EVERY: Duration = Duration::from_millis(400);
 
 /// Why there is no connection.

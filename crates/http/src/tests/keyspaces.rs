@@ -95,7 +95,8 @@ fn a_user_is_told_which_keys_it_can_only_read() {
     ];
     served.put("/v1/users/alice", br#"["on", "%R~a:*", "~b:*", "+@read"]"#);
     assert_eq!(paths.map(is_read_only), [true; 4]);
-    served.put("/v1/users/alice", br#"["+hset"]"#);
+    let writer = br#"["on", "%R~a:*", "~b:*", "+@read", "+hset"]"#;
+    served.put("/v1/users/alice", writer);
     assert_eq!(paths.map(is_read_only), [false, false, true, false]);
 }
 

@@ -194,7 +194,7 @@ async fn a_stream_ends_with_the_right_to_watch() {
         router(Arc::clone(&app)).oneshot(request)
     };
     assert_eq!(
-        change(r#"["on", "nopass", "~*", "+@all", "-set"]"#)
+        change(r#"["on", "nopass", "~*", "+@all", "-@write"]"#)
             .await
             .unwrap()
             .status(),
