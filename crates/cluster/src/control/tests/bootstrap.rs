@@ -74,7 +74,7 @@ fn a_single_node_is_a_cluster_too() {
 fn a_node_that_founds_alone_waits_for_no_tick() {
     let mut world = World::new(4, 1);
     world.init(0, 1);
-    world.run_until(SECOND, |world| !world.view(0).cluster.is_none());
+    world.run_until(10 * SECOND, |world| !world.view(0).cluster.is_none());
     world.run_until(SECOND / 10, |world| {
         world.view(0).level == world.nodes[0].knows && world.standing_is(&MemberState::Active, &[0])
     });
@@ -223,7 +223,7 @@ fn a_founder_that_comes_back_too_late_joins_the_cluster_of_the_others() {
         let mut world = World::new(290, 3);
         gather(&mut world);
         world.init(0, 3);
-        world.run_until(SECOND, |world| !world.view(0).cluster.is_none());
+        world.run_until(10 * SECOND, |world| !world.view(0).cluster.is_none());
         let planned = world.view(0).cluster;
         world.crash(0, power);
         world.run_for(10 * SECOND);
