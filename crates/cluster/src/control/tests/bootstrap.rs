@@ -223,7 +223,7 @@ fn a_founder_that_comes_back_too_late_joins_the_cluster_of_the_others() {
         let mut world = World::new(290, 3);
         gather(&mut world);
         world.init(0, 3);
-        world.run_until(10 * SECOND, |world| !world.view(0).cluster.is_none());
+        world.run_until(SECOND, |world| !world.view(0).cluster.is_none());
         let planned = world.view(0).cluster;
         world.crash(0, power);
         world.run_for(10 * SECOND);
